@@ -20,6 +20,7 @@ pub enum PayError {
     key = "boleto:<id>",
     once = "7d",
     on_interrupted = "refuse",
+    fingerprint = cents,
     wait = "8s"
 )]
 async fn charge_once(bank: &Bank, id: u64, cents: u64) -> Result<Receipt, PayError> {

@@ -25,6 +25,8 @@ type Failure = Box<dyn std::error::Error + Send + Sync>;
 #[distributed_lock(
     key = "orders:<message.id>",
     once = "7d",
+    on_interrupted = "run",
+    fingerprint = message.body,
     wait = "3s",
     max_hold = "10s"
 )]

@@ -7,7 +7,8 @@ use crate::parse::args::Args;
 use crate::parse::signature::Function;
 use crate::{decide, generate};
 
-/// Returns the locked function. If something is wrong, returns the unchanged item and one error for each mistake.
+/// Returns the locked function, or the unchanged item if none can be generated. Either comes with
+/// one error for each mistake.
 pub(crate) fn expand(attribute: TokenStream, mut item: TokenStream) -> TokenStream {
     let mut errors = Vec::new();
     let args = Args::parse(attribute, &mut errors);
@@ -119,7 +120,7 @@ mod tests {
     fn nothing_but_the_private_module_is_named() {
         let tokens = expanded(
             "key = [\"<a>:<b.c>\", \"x\"], lease = \"1s\", wait = w, mode = \"queue\", crate = rt, manager = m, when = c, guard = g, or_else = o, max_hold = \"1m\", \
-             min_hold = \"1s\", max_waiters = 3, permits = n, watchdog = false, on_lost = \"continue\", reentrant = true, release = \"background\"",
+             min_hold = \"1s\", max_waiters = 3, permits = n, watchdog = false, on_lost = \"continue\", reentrant = true, release = \"background\", allow(literal_text)",
             "async fn f(&self, a: A, P { b, .. }: P, _: W, w: D) -> R {}",
         );
         assert_eq!(tokens.matches("rt :: __private").count(), 1);

@@ -7,9 +7,11 @@ use syn::{Error, LitStr, Token};
 
 use crate::decide::foreign_placeholders;
 use crate::decide::key::{Key, KeyPart, Names};
+use crate::parse::allow;
 use crate::parse::computed::Computed;
 
-/// The input is the path of the runtime, the template, and the computed values.
+/// The input is the path of the runtime, the template, an optional `allow(…)`, and the computed
+/// values.
 pub(crate) fn expand(input: TokenStream) -> TokenStream {
     let parse = |input: ParseStream<'_>| {
         let runtime: TokenTree = input.parse()?;
@@ -20,11 +22,21 @@ pub(crate) fn expand(input: TokenStream) -> TokenStream {
             )
         })?;
         input.parse::<Option<Token![,]>>()?;
-        Ok((runtime, literal, Computed::parse(input)?))
+        let mut allowed = Vec::new();
+        let is_allow = input
+            .cursor()
+            .ident()
+            .is_some_and(|(name, _)| name == "allow");
+        if is_allow && input.peek2(syn::token::Paren) {
+            input.parse::<syn::Ident>()?;
+            allowed = allow::parse(input)?;
+            input.parse::<Option<Token![,]>>()?;
+        }
+        Ok((runtime, literal, allowed, Computed::parse(input)?))
     };
     let mut errors = Vec::new();
     match parse.parse2(input) {
-        Ok((runtime, literal, computed)) => {
+        Ok((runtime, literal, allowed, computed)) => {
             let names = Names {
                 bound: computed.names().cloned().collect(),
                 types: Vec::new(),
@@ -33,6 +45,8 @@ pub(crate) fn expand(input: TokenStream) -> TokenStream {
             if let Some(key) = Key::new(literal, &names, &mut errors) {
                 errors
                     .extend(computed.unused(|name| key.values().any(|value| value.root == *name)));
+                let mistake = foreign_placeholders::check_macro(&key);
+                errors.extend(mistake.and_then(|it| it.report(&allowed)));
                 if errors.is_empty() {
                     return filled(&runtime, &key, &computed);
                 }
@@ -54,9 +68,7 @@ fn filled(runtime: &TokenTree, key: &Key, computed: &Computed) -> TokenStream {
         }
     });
     let bindings = computed.bindings();
-    let warning = foreign_placeholders::check_macro(key);
     quote_spanned! {mixed=> {
-        #warning
         #bindings
         let mut __lockruntime_key = #runtime::__private::KeyText::default();
         #(#parts)*

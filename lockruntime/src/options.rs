@@ -44,9 +44,9 @@ pub enum OnInterrupted {
     /// Return [`LockError::Interrupted`](crate::LockError::Interrupted). Use this for work that
     /// must not be repeated while its outcome is unknown.
     ///
-    /// **Call [`start_effect`](crate::start_effect) before that work.** Otherwise an `Err`, or a
-    /// response that isn't stored, such as a 502, leaves no mark, and its retry runs again. A mark
-    /// lasts for the TTL of `once`, if the backend keeps its data.
+    /// **Call [`start_effect`](crate::start_effect) before that work.** Otherwise an `Err`
+    /// leaves no mark, and its retry runs again. A mark lasts for the TTL of `once`, if the backend
+    /// keeps its data.
     Refuse,
 }
 

@@ -43,6 +43,7 @@ async fn pay(locks: &LockManager, key: &str) {
     let paid = locks
         .lock(key)
         .once(DAY)
+        .on_interrupted(lockruntime::OnInterrupted::Run)
         .run(async { Ok::<_, ()>(1) })
         .await;
     paid.unwrap().unwrap();
@@ -166,6 +167,7 @@ async fn an_empty_list_advises_the_command_that_finds_a_mark() {
     let request = locks.lock("boleto:42").max_hold(timing::millis(300));
     let stopped = request
         .once(DAY)
+        .on_interrupted(lockruntime::OnInterrupted::Run)
         .run(std::future::pending::<Result<(), ()>>());
     stopped.await.unwrap_err();
     locks.shutdown(timing::timeout()).await;

@@ -14,24 +14,33 @@ use crate::{DAY, interrupt, interrupt_with_ttl, on_each_backend};
 
 const HOUR: Duration = Duration::from_secs(3_600);
 
-#[distributed_lock(key = "boleto:<id>", once = "1h", fingerprint = "<cents>")]
+#[distributed_lock(
+    key = "boleto:<id>",
+    once = "1h",
+    on_interrupted = "run",
+    fingerprint = "<cents>"
+)]
 async fn pay(id: &str, cents: u64, receipt: u64) -> Result<u64, LockError> {
     Ok(receipt)
 }
 
-#[distributed_lock(key = "boleto:<id>", once = "1h")]
+#[distributed_lock(key = "boleto:<id>", once = "1h", on_interrupted = "run")]
 async fn refund(id: &str) -> Result<u64, LockError> {
     Ok(0)
 }
 
-#[distributed_lock(key = "boleto:<id>", once = "1h", on_interrupted = "refuse")]
+#[distributed_lock(key = "boleto:<id>", once = "1h", on_interrupted = "refuse", allow(effect_in_helper))]
 async fn pay_unless_marked(id: &str) -> Result<u64, LockError> {
     Ok(0)
 }
 
 /// Returns the stored value, or else stores this one.
 pub(crate) async fn store(locks: &LockManager, key: &str, value: u64) -> u64 {
-    let call = locks.lock(key).once(DAY).run(async { Ok::<_, ()>(value) });
+    let call = locks
+        .lock(key)
+        .once(DAY)
+        .on_interrupted(lockruntime::OnInterrupted::Run)
+        .run(async { Ok::<_, ()>(value) });
     call.await.unwrap().unwrap().value
 }
 
@@ -298,13 +307,17 @@ async fn a_locked_key_and_a_running_attempt_give_3_until_a_repeat_has_them() {
         );
         guard.release().await.unwrap();
 
-        let attempt = source.lock("running").once(DAY).run(async {
-            let output = copy(url, &bare(&server), &["--json", "--write"]);
-            assert_eq!(output.code, NOT_HELD, "{url}: {output:?}");
-            assert_eq!(listed(&output), ["running running"]);
-            assert!(is_about(target.interrupted("running").await.unwrap(), DAY));
-            Ok::<_, ()>(3)
-        });
+        let attempt = source
+            .lock("running")
+            .once(DAY)
+            .on_interrupted(lockruntime::OnInterrupted::Run)
+            .run(async {
+                let output = copy(url, &bare(&server), &["--json", "--write"]);
+                assert_eq!(output.code, NOT_HELD, "{url}: {output:?}");
+                assert_eq!(listed(&output), ["running running"]);
+                assert!(is_about(target.interrupted("running").await.unwrap(), DAY));
+                Ok::<_, ()>(3)
+            });
         attempt.await.unwrap().unwrap();
         assert_eq!(copy(url, &bare(&server), &["--write"]).code, SUCCESS);
         assert_eq!(store(target, "locked", 0).await, 1);

@@ -31,7 +31,10 @@ fn fill_boletos(server: &RedisServer, count: usize, size: usize) {
 }
 
 async fn replay(locks: &LockManager, key: &str) -> Result<String, LockError> {
-    let call = locks.lock(key).once(DAY);
+    let call = locks
+        .lock(key)
+        .once(DAY)
+        .on_interrupted(lockruntime::OnInterrupted::Run);
     let done = call.run(async { Ok::<_, ()>(String::new()) }).await?;
     Ok(done.unwrap().value)
 }

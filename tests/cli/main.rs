@@ -58,10 +58,14 @@ async fn interrupt(locks: &LockManager, key: &str) {
 
 async fn interrupt_with_ttl(locks: &LockManager, key: &str, ttl: Duration) {
     let (started, has_started) = tokio::sync::oneshot::channel();
-    let attempt = locks.lock(key).once(ttl).run(async {
-        started.send(()).unwrap();
-        std::future::pending::<Result<u64, ()>>().await
-    });
+    let attempt = locks
+        .lock(key)
+        .once(ttl)
+        .on_interrupted(lockruntime::OnInterrupted::Run)
+        .run(async {
+            started.send(()).unwrap();
+            std::future::pending::<Result<u64, ()>>().await
+        });
     tokio::select! {
         _ = attempt => panic!("{key} didn't run"),
         _ = has_started => {}

@@ -57,7 +57,11 @@ async fn check(command: &str, url: &str, locks: &LockManager) {
     static KEYS: AtomicUsize = AtomicUsize::new(0);
     let key = &format!("patient:{}", KEYS.fetch_add(1, Ordering::Relaxed));
     let store = async |value: u64| {
-        let call = locks.lock(key).once(DAY).run(async { Ok::<_, ()>(value) });
+        let call = locks
+            .lock(key)
+            .once(DAY)
+            .on_interrupted(lockruntime::OnInterrupted::Run)
+            .run(async { Ok::<_, ()>(value) });
         call.await.unwrap().unwrap().value
     };
     match command {

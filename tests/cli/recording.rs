@@ -18,7 +18,8 @@ use crate::{DAY, interrupt, interrupt_with_ttl, on_each_backend};
     key = "boleto:<id>",
     once = "24h",
     fingerprint = "<cents>",
-    on_interrupted = "refuse"
+    on_interrupted = "refuse",
+    allow(effect_in_helper)
 )]
 async fn pay(id: u64, cents: u64) -> Result<u64, LockError> {
     Ok(0)

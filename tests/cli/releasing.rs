@@ -132,6 +132,7 @@ async fn a_stored_result_is_forgotten() {
         locks
             .lock("boleto:42")
             .once(day)
+            .on_interrupted(lockruntime::OnInterrupted::Run)
             .run(async { Ok::<_, String>(1) })
     };
     assert!(!pay().await.unwrap().unwrap().replayed);
@@ -165,7 +166,8 @@ async fn the_mark_of_an_interrupted_attempt_is_shown_and_forgotten() {
     let request = locks
         .lock("boleto:42")
         .max_hold(timing::millis(300))
-        .once(timing::timeout());
+        .once(timing::timeout())
+        .on_interrupted(lockruntime::OnInterrupted::Run);
     let stopped = request.run(std::future::pending::<Result<(), ()>>());
     stopped.await.unwrap_err();
     locks.shutdown(timing::timeout()).await;
@@ -188,7 +190,10 @@ async fn a_result_is_forgotten_by_its_escaped_key() {
     let server = RedisServer::start();
     let locks = server.manager();
     for key in ["discount:5%", "discount:5%25"] {
-        let call = locks.lock(key).once(timing::timeout());
+        let call = locks
+            .lock(key)
+            .once(timing::timeout())
+            .on_interrupted(lockruntime::OnInterrupted::Run);
         call.run(async { Ok::<_, ()>(1) }).await.unwrap().unwrap();
     }
     for code in [SUCCESS, NOT_HELD] {

@@ -13,6 +13,7 @@ use crate::{DAY, interrupt, on_each_backend};
 #[distributed_lock(
     key = "boleto:<id>",
     once = "24h",
+    on_interrupted = "run",
     fingerprint = "<cents>",
     result_name = "Boleto::pay"
 )]
@@ -20,12 +21,17 @@ async fn pay(id: u64, cents: u64) -> Result<u64, LockError> {
     Ok(0)
 }
 
-#[distributed_lock(key = "boleto:<id>", once = "24h", result_name = "Pix::pay")]
+#[distributed_lock(
+    key = "boleto:<id>",
+    once = "24h",
+    on_interrupted = "run",
+    result_name = "Pix::pay"
+)]
 async fn namesake(id: u64) -> Result<u64, LockError> {
     Ok(0)
 }
 
-#[distributed_lock(key = "boleto:<id>", once = "24h")]
+#[distributed_lock(key = "boleto:<id>", once = "24h", on_interrupted = "run")]
 async fn refund(id: u64) -> Result<u64, LockError> {
     Ok(0)
 }
@@ -35,6 +41,7 @@ async fn call(locks: &LockManager, key: &str) -> Result<String, LockError> {
     let done = locks
         .lock(key)
         .once(DAY)
+        .on_interrupted(lockruntime::OnInterrupted::Run)
         .run(async { Ok::<_, ()>(String::new()) });
     Ok(done.await?.unwrap().value)
 }

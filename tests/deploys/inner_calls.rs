@@ -15,7 +15,12 @@ type Outcome = Result<(), Box<dyn std::error::Error + Send + Sync>>;
 
 const SECOND: Duration = Duration::from_secs(1);
 
-#[distributed_lock(key = "cart", once = "24h", on_interrupted = "refuse")]
+#[distributed_lock(
+    key = "cart",
+    once = "24h",
+    on_interrupted = "refuse",
+    allow(effect_in_helper)
+)]
 async fn check_out(work: impl Future<Output = Outcome>) -> Outcome {
     work.await
 }
@@ -29,13 +34,13 @@ async fn is_retry_refused(work: impl AsyncFn() -> Outcome) -> bool {
     matches!(error.downcast_ref(), Some(LockError::Interrupted { .. }))
 }
 
-#[distributed_lock(key = "cart:card", once = "24h")]
+#[distributed_lock(key = "cart:card", once = "24h", on_interrupted = "run")]
 async fn charge_and_hang(charges: Arc<AtomicU32>) -> Outcome {
     charges.fetch_add(1, Ordering::SeqCst);
     pending().await
 }
 
-#[distributed_lock(key = "cart:voucher", once = "24h")]
+#[distributed_lock(key = "cart:voucher", once = "24h", on_interrupted = "run")]
 async fn decline() -> Outcome {
     sleep(3 * SECOND).await;
     Err("declined".into())

@@ -462,7 +462,7 @@ async fn no_run_starts_after_the_signal() {
     assert_eq!(warnings("job:late", ""), [""; 0]);
 }
 
-#[distributed_lock(key = "job:mixed:<period>", mode = "skip", once = PERIOD * 2)]
+#[distributed_lock(key = "job:mixed:<period>", mode = "skip", once = PERIOD * 2, on_interrupted = "run")]
 #[distributed_lock(key = "job:mixed", mode = "skip")]
 async fn report_by_attribute(period: u64, journal: &Journal) -> Result<(), LockError> {
     journal.add("attribute");
@@ -486,7 +486,11 @@ async fn the_attribute_and_every_replay_each_others_periods() {
 async fn a_period_with_a_stored_value_of_another_type_counts_as_finished() {
     let (process, period, journal) = start_period(PERIOD).await;
     let key = format!("job:typed:{period}");
-    let once = process.manager().lock(&key).once(PERIOD * 2);
+    let once = process
+        .manager()
+        .lock(&key)
+        .once(PERIOD * 2)
+        .on_interrupted(lockruntime::OnInterrupted::Run);
     once.run(ready(Ok::<_, ()>(42))).await.unwrap().unwrap();
     spawn_job(&process, "job:typed", &journal, 1);
     sleep(PERIOD + SECOND).await;

@@ -257,10 +257,14 @@ async fn the_job_decodes_any_text_id_from_its_key_or_fails() {
     ] {
         let locks = LockManager::memory();
         let key = lockruntime::key!("boleto:<id>");
-        let times_out = locks.lock(&key).once(timing::timeout()).run(async {
-            lockruntime::start_effect();
-            Err::<(), _>("no answer")
-        });
+        let times_out = locks
+            .lock(&key)
+            .once(timing::timeout())
+            .on_interrupted(lockruntime::OnInterrupted::Run)
+            .run(async {
+                lockruntime::start_effect();
+                Err::<(), _>("no answer")
+            });
         times_out.await.unwrap().unwrap_err();
         let entry = locks.list_interrupted("*").await.unwrap().keys.remove(0);
         assert_eq!(

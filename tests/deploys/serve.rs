@@ -184,7 +184,11 @@ async fn a_shutdown_stops_abandoned_work_that_is_always_ready() {
     let own = locks.clone();
     let caller = tokio::spawn(locks.run_to_end(async move {
         let _alive = alive;
-        let payment = own.lock("key").once(BUDGET).run(ready(Ok::<_, ()>(())));
+        let payment = own
+            .lock("key")
+            .once(BUDGET)
+            .on_interrupted(lockruntime::OnInterrupted::Run)
+            .run(ready(Ok::<_, ()>(())));
         started.send(payment.await).unwrap();
         stay_ready().await;
     }));
@@ -270,7 +274,13 @@ async fn serve_counts_what_the_backend_has_not_confirmed_however_its_server_ends
             let request = locks.lock(key);
             let payment = sleep(SECOND * 2).map(Ok::<(), ()>);
             if has_once {
-                drop(request.once(BUDGET * 10).run(payment).await);
+                drop(
+                    request
+                        .once(BUDGET * 10)
+                        .on_interrupted(lockruntime::OnInterrupted::Run)
+                        .run(payment)
+                        .await,
+                );
             } else {
                 drop(request.run(payment).await);
             }
@@ -304,7 +314,10 @@ async fn serve_is_silent_if_the_backend_is_back_within_the_budget() {
         process.cut();
         Ok::<(), ()>(())
     };
-    let request = locks.lock("key").once(BUDGET * 10);
+    let request = locks
+        .lock("key")
+        .once(BUDGET * 10)
+        .on_interrupted(lockruntime::OnInterrupted::Run);
     request.run(payment).await.unwrap().unwrap();
     let heal = sleep(SECOND * 2).map(|()| process.heal());
     let (outcome, ()) = tokio::join!(locks.serve(ready(()), BUDGET, idle_server), heal);

@@ -50,7 +50,7 @@ async fn pay(tx: &mut PgConnection, tenant: &str, user: i64, key: &str) -> Resul
     Ok(insert.fetch_one(tx).await?)
 }
 
-#[distributed_lock(key = "charge:<tenant>:<id>", once = "24h")]
+#[distributed_lock(key = "charge:<tenant>:<id>", once = "24h", on_interrupted = "run")]
 async fn charge(tenant: &str, id: i64, send: impl FnOnce() -> usize) -> Result<usize, Failure> {
     Ok(send())
 }
@@ -153,7 +153,12 @@ async fn a_quota_in_the_key_can_change_while_calls_run_and_admits_the_sum() {
 
 #[tokio::test(start_paused = true)]
 async fn a_tenant_whose_id_is_a_period_is_only_billed_if_the_job_has_its_own_prefix() {
-    #[distributed_lock(key = "billing:<tenant>", once = "24h")]
+    #[distributed_lock(
+        key = "billing:<tenant>",
+        once = "24h",
+        on_interrupted = "run",
+        fingerprint = false
+    )]
     async fn bill(tenant: u64, charges: &mut u32) -> Result<(), LockError> {
         *charges += 1;
         Ok(())

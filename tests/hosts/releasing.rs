@@ -87,6 +87,7 @@ async fn a_shutdown_warns_of_what_the_backend_has_not_confirmed() {
         if has_once {
             request
                 .once(60 * SECOND)
+                .on_interrupted(lockruntime::OnInterrupted::Run)
                 .run(function)
                 .await
                 .unwrap()

@@ -1,6 +1,6 @@
 //! Pastes the Rust blocks of each page into a template, which has only what its reader already has.
 //!
-//! A line `// Paste: WORDS` stands for the first block that contains these words. The line of code
+//! A line `// Paste: WORDS` stands for the shortest block that contains these words. The line of code
 //! in each row of the README's table of uses counts as a block too.
 
 mod blocks;
@@ -29,7 +29,8 @@ fn paste(page: &str, template: &str, output: &str) -> Result<(), Box<dyn Error>>
     let mut program = String::new();
     for line in fs::read_to_string(template)?.split_inclusive('\n') {
         if let Some(words) = line.trim().strip_prefix("// Paste: ") {
-            let block = blocks.iter().find(|block| block.contains(words));
+            let matching = blocks.iter().filter(|block| block.contains(words));
+            let block = matching.min_by_key(|block| block.len());
             program.push_str(block.ok_or(format!("no block of {page} has {words}"))?);
             program.push('\n');
         } else {

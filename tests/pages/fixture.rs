@@ -15,7 +15,12 @@ async fn increment(counter: &AtomicU32) -> Result<(), LockError> {
     Ok(())
 }
 
-#[distributed_lock(key = "first", once = "1h")]
+#[distributed_lock(
+    key = "first",
+    once = "1h",
+    on_interrupted = "run",
+    fingerprint = false
+)]
 async fn keep_first(value: u32) -> Result<u32, LockError> {
     Ok(value)
 }

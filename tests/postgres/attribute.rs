@@ -296,7 +296,7 @@ async fn a_statement_of_the_library_without_a_reply_ends_the_call() {
     assert_eq!(bank.receipts().await.len(), 1);
 }
 
-#[distributed_lock(key = "<key>", once = "1h", transaction = tx, pool = db, when = !key.is_empty())]
+#[distributed_lock(key = "<key>", once = "1h", transaction = tx, pool = db, when = !key.is_empty(), fingerprint = false)]
 async fn optional(db: &Pool, key: &str, payment: &str, sql: &str) -> Result<i64, Failure> {
     let receipt = tx.book(payment).await?;
     match sql {

@@ -17,14 +17,19 @@ use crate::bank::{Bank, DAY};
 /// Runs a function with `once`, which fails when `timeout` or `inner` completes.
 async fn assert_marks_its_caller(bank: &Bank, inner: impl Future, timeout: impl Future) {
     let key = format!("order:{}", bank.key);
-    let checkout = bank.locks.lock(&key).once(DAY).run(async {
-        tokio::select! {
-            biased;
-            _ = timeout => {}
-            _ = inner => {}
-        }
-        Err::<(), ()>(())
-    });
+    let checkout = bank
+        .locks
+        .lock(&key)
+        .once(DAY)
+        .on_interrupted(lockruntime::OnInterrupted::Run)
+        .run(async {
+            tokio::select! {
+                biased;
+                _ = timeout => {}
+                _ = inner => {}
+            }
+            Err::<(), ()>(())
+        });
     checkout.await.unwrap().unwrap_err();
     let mark = bank.locks.interrupted(&key).await.unwrap();
     assert!(mark.is_some(), "a retry would run again");

@@ -319,7 +319,11 @@ mod first_release {
         let db = Database::<Bare>::with_pool(pool);
         let book = format!("INSERT INTO ledger (payment) VALUES ('{}')", bank.key);
         let call = async |leaks: bool, succeeds: bool| {
-            let once = bank.locks.lock(&bank.key).once(DAY);
+            let once = bank
+                .locks
+                .lock(&bank.key)
+                .once(DAY)
+                .on_interrupted(lockruntime::OnInterrupted::Run);
             let call = once.transaction_in(&db, async |tx| {
                 if leaks {
                     tx.run("SAVEPOINT leaked").await.unwrap();

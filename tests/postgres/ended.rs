@@ -70,7 +70,12 @@ everywhere! {
 async fn a_claim_that_is_written_again_refuses_another_request_as_such() {
     let bank = Bank::new();
     let call = async |amount: &str| {
-        let once = bank.locks.lock(&bank.key).once(DAY).fingerprint(amount);
+        let once = bank
+            .locks
+            .lock(&bank.key)
+            .once(DAY)
+            .on_interrupted(OnInterrupted::Run)
+            .fingerprint(amount);
         let call = once.transaction_in(&bank.db, async |tx| tx.run("ROLLBACK").await);
         call.await.unwrap_err()
     };

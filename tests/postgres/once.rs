@@ -40,7 +40,7 @@ everywhere! {
         let old = bank.guard().await;
         let locks = bank.forgetful();
         let briefly = async || {
-            let once = locks.lock(&bank.key).once(Duration::from_millis(1));
+            let once = locks.lock(&bank.key).once(Duration::from_millis(1)).on_interrupted(lockruntime::OnInterrupted::Run);
             let done = once.transaction_in(&bank.db, async |tx| tx.book(&bank.key).await).await;
             let row = format!("lockruntime.commits WHERE key = '{}'", bank.record());
             bank.until(&format!("result_until < now() FROM {row}")).await;
@@ -203,7 +203,11 @@ async fn calls_that_wait_get_the_result_of_a_function_that_outlasts_once() {
         timing::until_async("the others wait", all_wait).await;
         tx.book(&bank.key).await
     };
-    let once = bank.locks.lock(&bank.key).once(Duration::from_millis(1));
+    let once = bank
+        .locks
+        .lock(&bank.key)
+        .once(Duration::from_millis(1))
+        .on_interrupted(lockruntime::OnInterrupted::Run);
     let all = join_all((0..4).map(|_| once.clone().transaction_in(&bank.db, function))).await;
     let all: Vec<_> = (all.into_iter().map(|done| done.unwrap().unwrap().value)).collect();
     assert_eq!(all, bank.receipts().await.repeat(4));

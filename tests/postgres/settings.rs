@@ -52,7 +52,11 @@ async fn with_each_setting_a_payment_is_durable_and_replayed_or_does_not_begin()
         let bank = Bank::at(database.leak(), false);
         let (db, key) = (bank.pool_of(&role), format!("{KEY} {name}"));
         let call = async |value: &str| {
-            let once = bank.locks.lock(&key).once(DAY);
+            let once = bank
+                .locks
+                .lock(&key)
+                .once(DAY)
+                .on_interrupted(lockruntime::OnInterrupted::Run);
             let done = once.transaction_in(&db, async |tx| {
                 assert_eq!(setting.refusal, None, "{name}: it ran");
                 tx.book(&bank.key).await.map(|_| value.to_owned())

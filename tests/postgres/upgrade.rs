@@ -13,7 +13,7 @@ use tests_postgres::book;
 use crate::bank::{self, Bank, DAY, Failure};
 
 /// The function before the deployment. In a real one, both versions have the same path, and need no `result_name`.
-#[distributed_lock(key = "<key>", once = "24h", result_name = "pay", manager = locks)]
+#[distributed_lock(key = "<key>", once = "24h", on_interrupted = "run", result_name = "pay", manager = locks)]
 async fn pay(locks: &LockManager, db: &PgPool, key: &str) -> Result<i64, Failure> {
     let mut tx = db.begin().await.unwrap();
     let receipt = book(&mut tx, key).await.unwrap();
@@ -125,7 +125,10 @@ async fn a_copy_that_is_too_large_for_redis_still_prevents_a_second_payment() {
     let _limit = proxy.hang_up_at(|request| request.arguments().iter().any(|it| it.len() > 50_000));
     let db = bank.db.database().copy_results(true);
     let pay = async |locks: &LockManager| {
-        let once = locks.lock(&bank.key).once(DAY);
+        let once = locks
+            .lock(&bank.key)
+            .once(DAY)
+            .on_interrupted(lockruntime::OnInterrupted::Run);
         let paid = once.transaction_in(&db, async |tx| {
             tx.book(&bank.key).await.map(|_| "x".repeat(100_000))
         });
@@ -137,7 +140,10 @@ async fn a_copy_that_is_too_large_for_redis_still_prevents_a_second_payment() {
     timing::soon("the release is confirmed", first.shutdown(DAY)).await;
 
     let locks = bank.manager(&redis.url());
-    let old = locks.lock(&bank.key).once(DAY);
+    let old = locks
+        .lock(&bank.key)
+        .once(DAY)
+        .on_interrupted(lockruntime::OnInterrupted::Run);
     let old = old.run(async { Ok::<_, ()>(String::new()) }).await;
     assert!(matches!(old, Err(LockError::NoResult { .. })), "{old:?}");
     let new = pay(&locks).await;

@@ -244,10 +244,14 @@ async fn the_release_refuses_a_key_that_an_effect_has_marked_until_today_resolve
             ),
         ] {
             let key = format!("order:{id}");
-            let times_out = today.lock(&key).once(Duration::from_secs(600)).run(async {
-                lockruntime::start_effect();
-                Err::<bool, _>("no answer")
-            });
+            let times_out = today
+                .lock(&key)
+                .once(Duration::from_secs(600))
+                .on_interrupted(lockruntime::OnInterrupted::Run)
+                .run(async {
+                    lockruntime::start_effect();
+                    Err::<bool, _>("no answer")
+                });
             times_out.await.unwrap().unwrap_err();
             let retry = format!("retry guard {id} refuse");
             assert_eq!(released.ask(&retry), "interrupted");

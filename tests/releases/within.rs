@@ -84,7 +84,12 @@ async fn within_and_the_transaction_of_the_release_exclude_each_other_and_share_
     let storage = Storage::new(Some(RedisServer::start()), Some(database));
     let mut released = Peer::released(&storage);
     let locks = LockManager::without_storage("tests", "kit").unwrap();
-    let once = |key| locks.lock(key).once(Duration::from_secs(3_600));
+    let once = |key| {
+        locks
+            .lock(key)
+            .once(Duration::from_secs(3_600))
+            .on_interrupted(lockruntime::OnInterrupted::Run)
+    };
 
     let paid = released.ask("once closure theirs 100");
     released.token("hold a transaction 1");

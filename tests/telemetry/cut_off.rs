@@ -114,7 +114,13 @@ async fn a_function_that_sees_its_limit_before_the_watchdog_is_a_warning_too() {
 async fn an_attempt_that_leaves_a_mark_and_its_rerun_are_one_warning_each() {
     let process = start();
     let locks = process.manager();
-    let once = |key| locks.lock(key).max_hold(100 * SECOND).once(HOUR);
+    let once = |key| {
+        locks
+            .lock(key)
+            .max_hold(100 * SECOND)
+            .once(HOUR)
+            .on_interrupted(lockruntime::OnInterrupted::Run)
+    };
     let charge = async {
         lockruntime::start_effect();
         hang("mark-limit-inner").await
@@ -217,7 +223,11 @@ async fn guards_waiters_panics_and_endless_locks_add_no_line() {
     panics.catch_unwind().await.unwrap_err();
     give_up(locks, request().endless().run(pending::<()>())).await;
     for _ in 0..2 {
-        let once = request().endless().max_hold(SECOND).once(HOUR);
+        let once = request()
+            .endless()
+            .max_hold(SECOND)
+            .once(HOUR)
+            .on_interrupted(lockruntime::OnInterrupted::Run);
         once.run(pending::<Result<(), ()>>()).await.unwrap_err();
     }
     assert_warnings("unlogged", &[]);
@@ -251,7 +261,14 @@ async fn a_healthy_service_with_a_job_a_leader_and_a_deploy_logs_none_of_these()
         let payments = async {
             while !locks.is_shutting_down() {
                 let declined = work("healthy-bank").map(|_| Err::<(), _>("declined"));
-                drop(locks.lock("healthy-payment").once(HOUR).run(declined).await);
+                drop(
+                    locks
+                        .lock("healthy-payment")
+                        .once(HOUR)
+                        .on_interrupted(lockruntime::OnInterrupted::Run)
+                        .run(declined)
+                        .await,
+                );
             }
         };
         let service = async |_stop| {

@@ -106,6 +106,7 @@ async fn every_kind_of_nested_call_logs_once_and_then_gets_its_lock() {
         locks
             .lock("slow-once:0")
             .once(HOUR)
+            .on_interrupted(lockruntime::OnInterrupted::Run)
             .run(async { Ok::<u8, ()>(1) })
     );
     check!(

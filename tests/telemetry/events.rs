@@ -80,7 +80,10 @@ async fn a_replay_is_an_event() {
     let events = Events::default();
     let locks = events.listen(memory());
     for _ in 0..2 {
-        let once = locks.lock("a").once(timing::lease());
+        let once = locks
+            .lock("a")
+            .once(timing::lease())
+            .on_interrupted(lockruntime::OnInterrupted::Run);
         once.run(async { Ok::<_, u8>(1) }).await.unwrap().unwrap();
     }
     assert_eq!(events.all(), ["Acquired", "Released false", "Replayed"]);
@@ -296,7 +299,7 @@ async fn a_refused_release_and_a_guard_at_its_cap() {
 
 #[tokio::test]
 async fn the_warning_of_a_cancelled_once_function_names_a_lost_outer_lock() {
-    #[distributed_lock(key = "events:inner", once = "1h", manager = locks)]
+    #[distributed_lock(key = "events:inner", once = "1h", on_interrupted = "run", manager = locks)]
     #[distributed_lock(key = "events:outer", manager = locks)]
     async fn pay(locks: &LockManager, server: &RedisServer) -> Result<(), LockError> {
         server

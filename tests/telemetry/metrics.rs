@@ -41,7 +41,10 @@ async fn everything() {
     timing::until("it counts as stuck", timing::timeout(), is_stuck).await;
     guard.release().await.unwrap();
     for _ in 0..2 {
-        let once = locks.lock("counted").once(after * 10);
+        let once = locks
+            .lock("counted")
+            .once(after * 10)
+            .on_interrupted(lockruntime::OnInterrupted::Run);
         let done = once.run(async { Ok::<_, String>(1) });
         done.await.unwrap().unwrap();
     }
@@ -51,7 +54,11 @@ async fn everything() {
         .run(std::future::pending::<()>());
     cap.await.unwrap_err();
     for _ in 0..2 {
-        let once = locks.lock("marked").max_hold(after).once(timing::timeout());
+        let once = locks
+            .lock("marked")
+            .max_hold(after)
+            .once(timing::timeout())
+            .on_interrupted(lockruntime::OnInterrupted::Run);
         once.run(std::future::pending::<Result<(), ()>>())
             .await
             .unwrap_err();
@@ -133,7 +140,10 @@ async fn a_jobs_gauge_shows_the_start_of_the_last_period_that_any_instance_has_f
 
     tokio::time::sleep(HOUR / 120).await;
     let key = format!("job:gauge:{}", first + 1);
-    let elsewhere = locks.lock(&key).once(HOUR * 2);
+    let elsewhere = locks
+        .lock(&key)
+        .once(HOUR * 2)
+        .on_interrupted(lockruntime::OnInterrupted::Run);
     let finished = elsewhere.run(async { Ok::<_, ()>(()) });
     finished.await.unwrap().unwrap();
     tokio::time::sleep(HOUR * 3).await;

@@ -34,6 +34,7 @@ async fn store_secret(locks: &LockManager, key: &str) {
     locks
         .lock(key)
         .once(HOUR)
+        .on_interrupted(lockruntime::OnInterrupted::Run)
         .run(secret)
         .await
         .unwrap()
@@ -58,7 +59,7 @@ async fn each_function_logs_its_mistake_once_whatever_it_returns() {
     check!("wrong-option", Option<u8>, mode = "skip");
     check!("wrong-or-else", bool, or_else = |_| false);
     check!("wrong-background", Result<(), LockError>, release = "background");
-    check!("wrong-once", Result<(), LockError>, once = "1h");
+    check!("wrong-once", Result<(), LockError>, once = "1h", on_interrupted = "run");
 }
 
 #[tokio::test]
@@ -71,7 +72,7 @@ async fn a_mistake_that_depends_on_other_calls_is_logged() {
     async fn shared(key: &str) -> Result<(), LockError> {
         Ok(())
     }
-    #[distributed_lock(key = "<key>", once = "1h")]
+    #[distributed_lock(key = "<key>", once = "1h", on_interrupted = "run")]
     async fn once(key: &str) -> Result<u8, LockError> {
         Ok(1)
     }
@@ -112,13 +113,19 @@ async fn calls_without_the_attribute_log_their_mistakes_too() {
     })
     .await;
     assert_logged_once("no-ttl", "TTL", async |locks, key| {
-        let once = locks.lock(key).once(Duration::ZERO);
+        let once = locks
+            .lock(key)
+            .once(Duration::ZERO)
+            .on_interrupted(lockruntime::OnInterrupted::Run);
         once.run(async { Ok::<u8, ()>(1) }).await.unwrap_err();
     })
     .await;
     assert_logged_once("no-number", "deserialized", async |locks, key| {
         store_secret(locks, key).await;
-        let once = locks.lock(key).once(HOUR);
+        let once = locks
+            .lock(key)
+            .once(HOUR)
+            .on_interrupted(lockruntime::OnInterrupted::Run);
         once.run(async { Ok::<u8, ()>(1) }).await.unwrap_err();
     })
     .await;
@@ -156,7 +163,12 @@ async fn a_missing_permission_is_logged() {
 
 #[tokio::test]
 async fn a_busy_lock_a_replay_and_a_clients_empty_id_are_no_mistakes() {
-    #[distributed_lock(key = "blameless:<id>", mode = "reject", once = "1h")]
+    #[distributed_lock(
+        key = "blameless:<id>",
+        mode = "reject",
+        once = "1h",
+        on_interrupted = "run"
+    )]
     async fn pay(id: &str) -> Result<(), LockError> {
         Ok(())
     }
@@ -171,7 +183,7 @@ async fn a_busy_lock_a_replay_and_a_clients_empty_id_are_no_mistakes() {
 
 #[tokio::test]
 async fn the_line_has_neither_a_redacted_key_nor_the_stored_value() {
-    #[distributed_lock(key = "private:<id>", once = "1h")]
+    #[distributed_lock(key = "private:<id>", once = "1h", on_interrupted = "run")]
     async fn pay(id: &str) -> Result<u8, LockError> {
         Ok(1)
     }

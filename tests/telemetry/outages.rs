@@ -228,7 +228,10 @@ async fn a_call_that_gives_up_long_after_the_backend_has_recovered_does_not_blam
     };
     let expiring = request().wait(SECOND * 50).acquire();
     let dropped = timeout(SECOND * 50, request().wait(HOUR).acquire());
-    let once = request().wait(SECOND * 50).once(HOUR);
+    let once = request()
+        .wait(SECOND * 50)
+        .once(HOUR)
+        .on_interrupted(lockruntime::OnInterrupted::Run);
     let once = once.run(async { Ok::<_, ()>(()) });
     let (expired, dropped, once, ()) = tokio::join!(expiring, dropped, once, heal);
     assert_eq!(calls::variant(&expired.unwrap_err()), "WaitTimedOut");
@@ -278,7 +281,7 @@ async fn every_form_of_call_is_logged() {
     }
     #[distributed_lock(key = "form", mode = "skip", or_else = |_| ())]
     async fn skip_with_or_else() {}
-    #[distributed_lock(key = "form", once = "1h")]
+    #[distributed_lock(key = "form", once = "1h", on_interrupted = "run")]
     async fn once() -> Result<(), LockError> {
         Ok(())
     }
@@ -386,7 +389,7 @@ async fn contention_bad_keys_and_a_shutdown_are_neither_logged_nor_counted() {
 
 #[tokio::test(start_paused = true)]
 async fn a_stored_mark_is_no_failure_of_the_backend() {
-    #[distributed_lock(key = "outage-mark", once = "1h", on_interrupted = "refuse")]
+    #[distributed_lock(key = "outage-mark", once = "1h", on_interrupted = "refuse", allow(effect_in_helper))]
     async fn hang() -> Result<(), LockError> {
         std::future::pending().await
     }
@@ -418,7 +421,11 @@ async fn an_outage_that_every_call_waits_out_is_neither_logged_nor_counted() {
 async fn only_a_release_with_a_result_warns_when_it_is_given_up() {
     for (result, warnings) in [(Ok(()), 1), (Err(()), 0)] {
         let (process, log) = start_virtual();
-        let once = process.manager().lock("given-up").once(SECOND * 60);
+        let once = process
+            .manager()
+            .lock("given-up")
+            .once(SECOND * 60)
+            .on_interrupted(lockruntime::OnInterrupted::Run);
         let function = async {
             process.cut();
             result
@@ -437,7 +444,10 @@ async fn a_value_that_the_backend_keeps_refusing_is_given_up_with_a_warning() {
     let proxy = Proxy::before(&server.address());
     let locks = server.manager_at(&proxy.address());
     let _limit = proxy.hang_up_at(|request| request.arguments().iter().any(|it| it.len() > 50_000));
-    let once = locks.lock("refused-value").once(HOUR);
+    let once = locks
+        .lock("refused-value")
+        .once(HOUR)
+        .on_interrupted(lockruntime::OnInterrupted::Run);
     let large = async { Ok::<_, ()>("x".repeat(100_000)) };
     once.run(large).await.unwrap().unwrap();
     timing::soon("the release is confirmed", locks.shutdown(HOUR)).await;

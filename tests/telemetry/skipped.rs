@@ -34,13 +34,13 @@ async fn plain(key: &str) -> Option<()> {
 
 #[tokio::test]
 async fn an_error_from_one_calls_key_or_arguments_is_logged_each_time() {
-    #[distributed_lock(key = "<key>", mode = "skip", once = "1h", on_interrupted = "refuse", fingerprint = cents)]
+    #[distributed_lock(key = "<key>", mode = "skip", once = "1h", on_interrupted = "refuse", fingerprint = cents, allow(effect_in_helper))]
     async fn bill(key: &str, cents: u64) {
         if cents == 0 {
             pending::<()>().await;
         }
     }
-    #[distributed_lock(key = "<key>", mode = "skip", once = "1h")]
+    #[distributed_lock(key = "<key>", mode = "skip", once = "1h", on_interrupted = "run")]
     async fn once(key: &str) {}
     #[distributed_lock(key = "<key>", mode = "skip", permits = quota)]
     async fn export(key: &str, quota: u32) {}
@@ -56,13 +56,18 @@ async fn an_error_from_one_calls_key_or_arguments_is_logged_each_time() {
         let attempt = locks
             .lock(key)
             .max_hold(Duration::from_millis(20))
-            .once(HOUR);
+            .once(HOUR)
+            .on_interrupted(lockruntime::OnInterrupted::Run);
         attempt.run(pending::<Result<(), ()>>()).await.unwrap_err();
         bill(key, 1).await;
     })
     .await;
     assert_each_logged(locks, "returned", async |key| {
-        let other_type = locks.lock(key).once(HOUR).run(ready(Ok::<u8, ()>(1)));
+        let other_type = locks
+            .lock(key)
+            .once(HOUR)
+            .on_interrupted(lockruntime::OnInterrupted::Run)
+            .run(ready(Ok::<u8, ()>(1)));
         other_type.await.unwrap().unwrap();
         once(key).await;
     })

@@ -99,12 +99,22 @@ mod on_axum {
         Ok(())
     }
 
-    #[distributed_lock(key = "secret:json_once", mode = "reject", once = "1h")]
+    #[distributed_lock(
+        key = "secret:json_once",
+        mode = "reject",
+        once = "1h",
+        on_interrupted = "run"
+    )]
     async fn json_once() -> Result<Json<u8>, LockError> {
         Ok(Json(1))
     }
 
-    #[distributed_lock(key = "secret:redirect_once", mode = "reject", once = "1h")]
+    #[distributed_lock(
+        key = "secret:redirect_once",
+        mode = "reject",
+        once = "1h",
+        on_interrupted = "run"
+    )]
     async fn redirect_once() -> Result<impl IntoResponse, LockError> {
         Ok(Redirect::to("/"))
     }
@@ -206,12 +216,22 @@ mod on_actix {
         Ok(String::new())
     }
 
-    #[distributed_lock(key = "secret:json_once", mode = "reject", once = "1h")]
+    #[distributed_lock(
+        key = "secret:json_once",
+        mode = "reject",
+        once = "1h",
+        on_interrupted = "run"
+    )]
     async fn json_once() -> Result<Json<u8>, LockError> {
         Ok(Json(1))
     }
 
-    #[distributed_lock(key = "secret:redirect_once", mode = "reject", once = "1h")]
+    #[distributed_lock(
+        key = "secret:redirect_once",
+        mode = "reject",
+        once = "1h",
+        on_interrupted = "run"
+    )]
     async fn redirect_once() -> Result<impl Responder, LockError> {
         Ok(Redirect::to("/").see_other())
     }

@@ -122,7 +122,10 @@ async fn resolve_does_not_deny_that_it_has_asked() {
     for is_done in [true, false] {
         let process = TestLocks::new();
         let locks = process.manager();
-        let attempt = locks.lock("boleto").once(Duration::from_secs(3_600));
+        let attempt = locks
+            .lock("boleto")
+            .once(Duration::from_secs(3_600))
+            .on_interrupted(lockruntime::OnInterrupted::Run);
         let failed = attempt.run(async {
             lockruntime::start_effect();
             Err::<(), _>("the bank has timed out")

@@ -10,17 +10,17 @@ use lockruntime::{LockError, LockManager, distributed_lock};
 
 use crate::idempotency_site::{Settings, Site, receipt};
 
-#[distributed_lock(key = "required:<key>", once = "1h")]
+#[distributed_lock(key = "required:<key>", once = "1h", on_interrupted = "run")]
 async fn required(key: IdempotencyKey) -> Result<String, LockError> {
     Ok(receipt().await)
 }
 
-#[distributed_lock(key = "optional:<key>", when = key.is_some(), once = "1h")]
+#[distributed_lock(key = "optional:<key>", when = key.is_some(), once = "1h", on_interrupted = "run")]
 async fn optional(key: OptionalIdempotencyKey) -> Result<String, LockError> {
     Ok(receipt().await)
 }
 
-#[distributed_lock(key = "without-when:<key>", once = "1h")]
+#[distributed_lock(key = "without-when:<key>", once = "1h", on_interrupted = "run")]
 async fn without_when(key: OptionalIdempotencyKey) -> Result<String, LockError> {
     Ok(receipt().await)
 }

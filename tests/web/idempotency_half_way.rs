@@ -35,7 +35,7 @@ async fn charge_once(shop: &Shop) -> Result<(), LockError> {
     Ok(())
 }
 
-#[distributed_lock(key = "shop:reservation", once = "24h")]
+#[distributed_lock(key = "shop:reservation", once = "24h", on_interrupted = "run")]
 async fn reserve() -> Result<(), LockError> {
     Ok(())
 }

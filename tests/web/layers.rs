@@ -57,7 +57,7 @@ impl Books {
     }
 }
 
-#[distributed_lock(key = "boleto:layers", once = "1h")]
+#[distributed_lock(key = "boleto:layers", once = "1h", on_interrupted = "run")]
 async fn pay(books: Arc<Books>) -> Result<String, LockError> {
     Ok(books.charge().await)
 }

@@ -42,7 +42,7 @@ macro_rules! check {
 /// Handlers with `once`, which get a bank and a status.
 macro_rules! handlers {
     ($($name:ident $(($($more:tt)*))? [$($output:tt)*] |$bank:pat_param, $status:pat_param| $body:expr;)*) => {$(
-        #[distributed_lock(key = "pay", once = "24h", $($($more)*)?)]
+        #[distributed_lock(key = "pay", once = "24h", on_interrupted = "run", $($($more)*)?)]
         async fn $name($bank: &Bank, $status: StatusCode) -> $($output)* {
             $body
         }
@@ -137,7 +137,10 @@ mod axum {
                 .scope(opaque_value(&Bank::default(), StatusCode::OK))
                 .await,
         );
-        let stored = locks.lock("pay").once(std::time::Duration::from_secs(60));
+        let stored = locks
+            .lock("pay")
+            .once(std::time::Duration::from_secs(60))
+            .on_interrupted(lockruntime::OnInterrupted::Run);
         let stored = stored.run(async { Ok::<_, ()>(String::new()) }).await;
         assert_eq!(stored.unwrap().unwrap().value, "Receipt { run: 1 }");
     }
@@ -197,7 +200,7 @@ mod actix {
 
     #[actix_web::test]
     async fn a_responder_gets_the_request_of_its_handler() {
-        #[distributed_lock(key = "pay", once = "24h")]
+        #[distributed_lock(key = "pay", once = "24h", on_interrupted = "run")]
         async fn pay(_request: HttpRequest) -> impl Responder {
             Path
         }

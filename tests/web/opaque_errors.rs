@@ -12,7 +12,7 @@ macro_rules! check {
     ($status:literal, $content_type:literal, $body:block) => {
         check!($status, $content_type, $body, mode = "queue");
         check!($status, $content_type, $body, mode = "skip");
-        check!($status, $content_type, $body, once = "1h");
+        check!($status, $content_type, $body, once = "1h", on_interrupted = "run");
         check!($status, $content_type, $body, release = "background");
     };
     ($status:literal, $content_type:literal, $body:block, $($argument:tt)*) => {{

@@ -261,7 +261,13 @@ async fn the_response_to_an_inner_refusal_says_that_work_has_begun() {
     let book = || locks.lock("ledger").try_acquire();
     let misused = locks
         .lock("order")
-        .run(locks.lock("order").once(day).run(async { Ok::<_, ()>(()) }))
+        .run(
+            locks
+                .lock("order")
+                .once(day)
+                .on_interrupted(lockruntime::OnInterrupted::Run)
+                .run(async { Ok::<_, ()>(()) }),
+        )
         .await;
     for (error, status, name, retry_after) in [
         (book().await.unwrap_err(), 409, "lock-busy", true),

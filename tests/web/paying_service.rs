@@ -16,12 +16,12 @@ struct Payments {
 }
 
 impl Payments {
-    #[distributed_lock(key = "boleto:<id>", once = "24h", guard = lock)]
+    #[distributed_lock(key = "boleto:<id>", once = "24h", on_interrupted = "run", guard = lock)]
     async fn pay(&self, id: u64) -> Result<String, LockError> {
         self.charge(id, &lock).await
     }
 
-    #[distributed_lock(key = "boleto:<id>", once = "24h", on_interrupted = "refuse", guard = lock)]
+    #[distributed_lock(key = "boleto:<id>", once = "24h", on_interrupted = "refuse", guard = lock, allow(effect_in_helper))]
     async fn pay_at_most_once(&self, id: u64) -> Result<String, LockError> {
         self.charge(id, &lock).await
     }

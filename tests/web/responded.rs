@@ -37,7 +37,7 @@ async fn send(mut app: Router, key: &str, kind: &str, body: String) -> Response 
     app.call(request.unwrap()).await.unwrap()
 }
 
-#[distributed_lock(key = "slip", once = "24h", max_hold = "2s", when = locked)]
+#[distributed_lock(key = "slip", once = "24h", on_interrupted = "run", max_hold = "2s", when = locked)]
 async fn slip(charges: &AtomicU32, locked: bool) -> Result<Response, LockError> {
     charges.fetch_add(1, Ordering::SeqCst);
     Ok(endless())
@@ -63,7 +63,12 @@ async fn the_response_of_an_inner_function_does_not_end_the_outer_one() {
     let manager = locks.manager();
     let outer = manager.lock("order").max_hold(Duration::from_secs(1));
     let function = async { slip(&charges, false).await.map(drop) };
-    outer.once(DAY).run(function).await.unwrap_err();
+    outer
+        .once(DAY)
+        .on_interrupted(lockruntime::OnInterrupted::Run)
+        .run(function)
+        .await
+        .unwrap_err();
     assert_eq!(manager.stored_result("order").await.unwrap(), None);
     assert!(manager.interrupted("order").await.unwrap().is_some());
 }
@@ -138,17 +143,17 @@ async fn large_replays_at_once_stay_within_the_output_limit_of_redis() {
     assert!(!log.contains("output buffer limits"), "{log}");
 }
 
-#[distributed_lock(key = "text", once = "1h")]
+#[distributed_lock(key = "text", once = "1h", on_interrupted = "run")]
 async fn borrowed_text() -> Result<impl IntoResponse, LockError> {
     Ok("paid")
 }
 
-#[distributed_lock(key = "bytes", once = "1h")]
+#[distributed_lock(key = "bytes", once = "1h", on_interrupted = "run")]
 async fn borrowed_bytes() -> Result<impl IntoResponse, LockError> {
     Ok(&b"paid"[..])
 }
 
-#[distributed_lock(key = "actix", once = "1h")]
+#[distributed_lock(key = "actix", once = "1h", on_interrupted = "run")]
 async fn borrowed_responder() -> Result<impl actix_web::Responder, LockError> {
     Ok(Some("paid"))
 }

@@ -99,6 +99,7 @@ fn why_within_excludes(argument: Argument) -> Option<&'static str> {
         | Argument::Manager
         | Argument::OrElse
         | Argument::When
+        | Argument::Allow
         | Argument::Crate => return None,
     })
 }

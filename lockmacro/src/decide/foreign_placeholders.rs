@@ -1,18 +1,17 @@
-//! Warns of literal text in a key that seems to mean an argument, such as Spring's `boleto:#id`.
+//! Finds literal text in a key that seems to mean an argument, such as Spring's `boleto:#id`.
 //!
 //! All values then share one lock, and with `once` one result. The key itself must stay as it is,
-//! because running services hold it. A wrong warning costs more than a missed one, so the more a
+//! because running services hold it. A wrong error costs more than a missed one, so the more a
 //! spelling looks like ordinary text, the more evidence it needs from the function's signature.
 //!
 //! A suggested key is only ever a respelling: it keeps all other text, and each placeholder comes
 //! from a name or position in the key. A translation or a guess could compile without one of the
 //! values, and `once` would then give one tenant another's result.
 
-use proc_macro2::TokenStream;
-
-use crate::decide::deprecation::warning;
 use crate::decide::key::{Key, KeyPart};
+use crate::decide::mistake::Mistake;
 use crate::decide::variables::{Variable, Variables, is_id};
+use crate::parse::allow::Check;
 use crate::parse::spelling::to_snake_case;
 use crate::parse::template;
 
@@ -47,16 +46,26 @@ pub(super) enum Role {
     Fingerprint,
 }
 
-/// The warning for a template of the attribute.
-pub(super) fn check(key: &Key, role: Role, variables: &Variables) -> Option<TokenStream> {
-    let note = Correction::find(key, role, variables)?.describe();
-    let at = key.literal.span();
-    Some(warning("PLACEHOLDER_IS_LITERAL_TEXT", &note, at))
+/// Checks a template of the attribute.
+pub(super) fn check(key: &Key, role: Role, variables: &Variables) -> Option<Mistake> {
+    let message = Correction::find(key, role, variables)?.describe();
+    Some(Mistake::with_unsafe_edit(
+        "you mean the text",
+        Check::LiteralText,
+        key.literal.span(),
+        &message,
+    ))
 }
 
-/// The warning for `key!`, which can't see variables, and so only finds unmistakable spellings.
-pub(crate) fn check_macro(key: &Key) -> Option<TokenStream> {
+/// `key!` can't see variables, so this only finds unmistakable spellings.
+pub(crate) fn check_macro(key: &Key) -> Option<Mistake> {
     check(key, Role::Key, &Variables::hidden())
+}
+
+/// The placeholders that the key's author seems to have meant.
+pub(super) fn list_meant(key: &Key, variables: &Variables) -> Vec<String> {
+    let values = Correction::find(key, Role::Key, variables).map(|it| it.values);
+    values.into_iter().flatten().map(|(_, name)| name).collect()
 }
 
 /// The key as it should be written, if it has mistakes and a respelling corrects them.
@@ -318,20 +327,16 @@ impl<'a> Correction<'a> {
             None => HOW_TO_WRITE.to_owned(),
         };
         let only_has_sigils = self.values.len() == self.key.values().count();
-        let (harm, other_way) = if only_has_sigils {
-            ("", "write the placeholder with `<>` instead of `{}`, or ")
+        let what = match self.role {
+            Role::Key => "key",
+            Role::Fingerprint => "fingerprint",
+        };
+        let harm = if only_has_sigils {
+            " (to keep it, write the placeholder with `<>`)"
         } else {
-            (", which is the same in every call", "")
+            ", which is the same in every call"
         };
-        let (what, change) = match self.role {
-            Role::Key => ("key", "which lock a running service takes"),
-            Role::Fingerprint => ("fingerprint", "which retries a running service accepts"),
-        };
-        format!(
-            "this {what} keeps {mistakes} as literal text{harm}; {advice}. That changes {change}, \
-             so see `lockruntime::guide::key_changes` before you deploy it. If you mean the text, \
-             {other_way}add `#[allow(deprecated)]` to the function"
-        )
+        format!("this {what} keeps {mistakes} as literal text{harm}; {advice}")
     }
 }
 
@@ -422,10 +427,10 @@ mod tests {
         key.unwrap_or_else(|| panic!("{template}: {errors:?}"))
     }
 
-    /// What `suggest` returns for a warning without a suggested key.
+    /// What `suggest` returns for an error without a suggested key.
     const NO_KEY: &str = "";
 
-    /// The key in the warning, if there is a warning. Also checks that this key compiles.
+    /// The key in the error, if there is one. Also checks that this key compiles.
     fn suggest_with(
         template: &str,
         role: Role,
@@ -678,7 +683,7 @@ mod tests {
     }
 
     #[test]
-    fn text_that_is_rightly_literal_gets_no_warning() {
+    fn text_that_is_rightly_literal_is_accepted() {
         for (templates, parameters) in [
             ("user:<id> user:id:<id> {{eu}}:<id>", "user: &str, id: u64"),
             ("user:<id>:email id:<email>", "id: u64, email: &str"),
@@ -708,7 +713,7 @@ mod tests {
     }
 
     #[test]
-    fn the_macro_only_warns_of_unmistakable_spellings() {
+    fn the_macro_only_rejects_unmistakable_spellings() {
         for template in ["a:#{id}", "a:${id}", "a:{{ id }}", "a:%(id)s"] {
             assert_eq!(suggest_for_macro(template).unwrap(), "a:<id>");
         }

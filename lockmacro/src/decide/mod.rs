@@ -1,18 +1,20 @@
 //! The second stage: checks that the arguments fit each other and the function, and plans the call.
 
 pub(crate) mod combinations;
-mod deprecation;
+mod commits;
 pub(crate) mod foreign_placeholders;
+mod interruptions;
 pub(crate) mod key;
 pub(crate) mod kind;
 mod lockable;
+mod mistake;
 pub(crate) mod other_macros;
+mod request_data;
 mod stacked_keys;
 mod validate;
 mod variables;
-pub(crate) mod warnings;
 
-use proc_macro2::{Ident, TokenStream};
+use proc_macro2::Ident;
 use quote::ToTokens;
 use syn::Error;
 
@@ -25,7 +27,7 @@ use crate::parse::signature::Function;
 use crate::parse::value::Fingerprint;
 use crate::tokens::mentions;
 
-/// A call without mistakes.
+/// A call that can be generated.
 pub(crate) struct Plan<'a> {
     pub(crate) kind: Kind<'a>,
     pub(crate) args: &'a Args,
@@ -35,16 +37,46 @@ pub(crate) struct Plan<'a> {
     pub(crate) endless: Option<bool>,
     /// The return type logs each error, so the runtime needn't warn of it too.
     pub(crate) has_own_log: bool,
-    pub(crate) warnings: TokenStream,
+    /// Code that could cost money. The function is generated all the same, so that the body finds
+    /// its `guard` and `transaction`, and the compiler reports its other errors too.
+    pub(crate) mistakes: Vec<Error>,
 }
 
-/// Adds an error for each mistake, and only returns a plan if `errors` is still empty.
+/// Adds an error for everything that is wrong, and only returns a plan if it can be generated.
 pub(crate) fn plan<'a>(
     args: &'a Args,
     function: &Function,
     errors: &mut Vec<Error>,
 ) -> Option<Plan<'a>> {
     let kind = Kind::of(args, function);
+    let variables = Variables::read(args, function);
+    let keys = validate_and_resolve(args, function, kind, &variables, errors);
+    let mut mistakes = check_body(args, function);
+    if let Some(keys) = &keys {
+        mistakes.extend(check_templates(args, function, keys, &variables));
+    }
+    let (Some(keys), true) = (keys, errors.is_empty()) else {
+        errors.extend(mistakes);
+        return None;
+    };
+    function.body.as_ref()?;
+    Some(Plan {
+        kind,
+        args,
+        keys,
+        endless: args.endless.or(function.is_endless().then_some(true)),
+        has_own_log: matches!(kind.refusal, Refusal::Skipped) && function.returns_unit_or_option(),
+        mistakes,
+    })
+}
+
+fn validate_and_resolve(
+    args: &Args,
+    function: &Function,
+    kind: Kind<'_>,
+    variables: &Variables,
+    errors: &mut Vec<Error>,
+) -> Option<Vec<Key>> {
     errors.extend(other_macros::check_return_type(args, function));
     validate::signature_and_key(args, function, kind.refusal, errors)?;
     if let Some(expression) = args.within.as_ref().filter(|_| errors.is_empty()) {
@@ -53,25 +85,76 @@ pub(crate) fn plan<'a>(
     validate::guard_and_transaction(args, function, errors);
     let names = collect_names(args, function);
     validate::once(args, function, &names, errors)?;
-    let variables = Variables::read(args, function);
-    let keys = resolve_keys(args, &names, &variables, errors)?;
-    let body = function.body.as_ref()?;
-    let mut warnings = warnings::of(args, function, body.block.stream());
+    resolve_keys(args, &names, variables, errors)
+}
+
+/// The mistakes that show without a valid key.
+fn check_body(args: &Args, function: &Function) -> Vec<Error> {
+    let Some(body) = &function.body else {
+        return Vec::new();
+    };
+    let body = body.block.stream();
+    let effect = interruptions::find_effect(body.clone());
+    let below: Vec<Args> = locks_below(function).collect();
+    let own = [
+        interruptions::check(args, effect),
+        other_macros::check_permissions(args, function),
+    ];
+    let own = own.into_iter().flatten();
+    let mut errors: Vec<Error> = own.filter_map(|it| it.report(&args.allowed)).collect();
+    errors.extend(commits::check(
+        args,
+        &below,
+        function,
+        body,
+        effect.is_some(),
+    ));
+    // A mistake of two attributes can be allowed in either.
+    let stack = below.iter().chain([args]);
+    let allowed: Vec<_> = stack.flat_map(|it| it.allowed.clone()).collect();
+    errors.extend(stacked_keys::check(args, &below).and_then(|it| it.report(&allowed)));
+    errors
+}
+
+/// `keys` end with the fingerprint, if that is a template.
+fn check_templates(
+    args: &Args,
+    function: &Function,
+    keys: &[Key],
+    variables: &Variables,
+) -> Vec<Error> {
+    let mut errors = Vec::new();
+    let mut placeholders: Vec<String> = values(keys).map(|it| it.name.clone()).collect();
     for (index, key) in keys.iter().enumerate() {
         let role = if index < args.keys.len() {
             Role::Key
         } else {
             Role::Fingerprint
         };
-        warnings.extend(foreign_placeholders::check(key, role, &variables));
+        let mistake = foreign_placeholders::check(key, role, variables);
+        if let Some(error) = mistake.and_then(|it| it.report(&args.allowed)) {
+            errors.push(error);
+            // The corrected key has these values, so they need no fingerprint.
+            placeholders.extend(foreign_placeholders::list_meant(key, variables));
+        }
     }
-    errors.is_empty().then(|| Plan {
-        kind,
-        args,
-        keys,
-        endless: args.endless.or(function.is_endless().then_some(true)),
-        has_own_log: matches!(kind.refusal, Refusal::Skipped) && function.returns_unit_or_option(),
-        warnings,
+    let mistake = request_data::check(args, function, &placeholders);
+    errors.extend(mistake.and_then(|it| it.report(&args.allowed)));
+    errors
+}
+
+/// The other locks of the function. They are recognized by their arguments, because an import can
+/// rename the attribute.
+pub(crate) fn locks_below(function: &Function) -> impl Iterator<Item = Args> {
+    function.macros_below().filter_map(|attribute| {
+        let tokens = &attribute.meta.require_list().ok()?.tokens;
+        if !mentions(tokens.clone(), &|word| word == "key") {
+            return None;
+        }
+        let mut errors = Vec::new();
+        let args = Args::parse(tokens.clone(), &mut errors);
+        combinations::check(&args, &mut errors);
+        errors.is_empty().then_some(args)
     })
 }
 
@@ -109,15 +192,16 @@ fn resolve_keys(
         values(&keys).any(|value| value.root == *name)
             || mentions(fingerprint.clone(), &|word| word == name)
     });
-    // `key = "boleto:#id", with(id = …)` doesn't compile, so its warning would never appear.
+    // `key = "boleto:#id", with(id = …)` is one mistake, so it gets one error.
     // A fingerprint, or one key of a list, would read as a replacement for the whole `key`.
     let only_key = keys.first().filter(|_| args.keys.len() == 1);
     let corrected = only_key.and_then(|key| foreign_placeholders::correct(key, variables));
+    let is_complete = unused.is_empty();
     errors.extend(unused.into_iter().map(|error| match &corrected {
         Some(key) => Error::new(error.span(), format!("{error}. Did you mean `{key}`?")),
         None => error,
     }));
-    Some(keys)
+    is_complete.then_some(keys)
 }
 
 #[cfg(test)]
@@ -142,7 +226,7 @@ mod tests {
             r#"key = "T(Tenants).current() + ':' + #n""#,
             r#"key = "a:%s""#,
             r#"key = ["a:<req.id>", "b:#n"]"#,
-            r#"key = "a:<req.id>", once = "1h", fingerprint = "a:#n""#,
+            r#"key = "a:<req.id>", once = "1h", on_interrupted = "run", fingerprint = "a:#n""#,
         ] {
             let error = only_error(&format!("{arguments}, with(n = req.n)"));
             assert!(error.ends_with("write `<n>` in the key"), "{error}");

@@ -1,13 +1,13 @@
 //! Recognizes what the attributes of other crates have made of a function, and names the fix.
 //!
 //! An attribute above ours has already expanded, so we only see its traces. These can change with
-//! its version, or occur by chance, so they never reject a function that would compile.
+//! its version.
 
 use proc_macro2::{Span, TokenStream};
 use quote::ToTokens;
 use syn::{Error, Item};
 
-use crate::decide::deprecation::warning;
+use crate::decide::mistake::Mistake;
 use crate::parse::args::Args;
 use crate::parse::argument::Argument;
 use crate::parse::signature::Function;
@@ -21,8 +21,8 @@ fn is_protected(function: &Function) -> bool {
         .any(|name| name.to_string().starts_with("_auth_details_"))
 }
 
-/// The warning for a permission check that has become a part of the locked body.
-pub(super) fn warn(args: &Args, function: &Function) -> Option<TokenStream> {
+/// Finds a permission check that has become a part of the locked body.
+pub(super) fn check_permissions(args: &Args, function: &Function) -> Option<Mistake> {
     let (at, harm) = match args.span(Argument::Once) {
         Some(once) => (
             once,
@@ -37,7 +37,7 @@ pub(super) fn warn(args: &Args, function: &Function) -> Option<TokenStream> {
         "`#[protect]` runs inside this lock, so {harm}. Put `#[distributed_lock]` above \
          `#[protect]`"
     );
-    is_protected(function).then(|| warning("PERMISSION_CHECK_IS_INSIDE_THE_LOCK", &note, at))
+    is_protected(function).then(|| Mistake::new(at, &note))
 }
 
 /// The error for actix-web-grants' return type, which can neither hold an error nor be stored.

@@ -1,14 +1,15 @@
-//! Warns of stacked attributes that lock two keys of one kind, such as the accounts of a transfer.
+//! Finds stacked attributes that lock two keys of one kind, such as the accounts of a transfer.
 //!
 //! The caller's arguments then decide the order of the locks, so opposite calls deadlock. A list
 //! doesn't, because the runtime sorts it.
 
-use proc_macro2::{TokenStream, TokenTree};
+use proc_macro2::TokenTree;
 use quote::ToTokens;
 use syn::LitStr;
 
-use crate::decide::deprecation::warning;
 use crate::decide::key::is_named;
+use crate::decide::mistake::Mistake;
+use crate::parse::allow::Check;
 use crate::parse::args::Args;
 use crate::parse::argument::Argument;
 use crate::parse::template::{self, Field, Piece};
@@ -49,7 +50,7 @@ fn read_shapes(args: &Args) -> impl Iterator<Item = Shape> {
 }
 
 /// `inner` is the upper attribute, and `outer` has those below it, which lock first.
-pub(super) fn check(inner: &Args, outer: &[Args]) -> Option<TokenStream> {
+pub(super) fn check(inner: &Args, outer: &[Args]) -> Option<Mistake> {
     let queues = inner.mode == Mode::Queue && !matches!(inner.wait, Some(Length::Millis(0)));
     if outer.is_empty() || !queues {
         return None;
@@ -68,13 +69,13 @@ pub(super) fn check(inner: &Args, outer: &[Args]) -> Option<TokenStream> {
     let advice = advise(inner, &stack);
     let note = format!(
         "these attributes lock keys of one kind in the order of the arguments, so two calls with \
-         opposite arguments can deadlock. {advice}. If the caller sorts the keys, or their order \
-         is otherwise safe, add `#[allow(deprecated)]`"
+         opposite arguments can deadlock. {advice}"
     );
-    Some(warning(
-        "STACKED_KEYS_CAN_DEADLOCK",
-        &note,
+    Some(Mistake::with_unsafe_edit(
+        "the caller sorts the keys",
+        Check::StackedKeys,
         inner.span(Argument::Key)?,
+        &note,
     ))
 }
 
@@ -120,7 +121,7 @@ mod tests {
     use super::*;
 
     /// The attributes are separated by `/`, from the top, and each starts with its key.
-    fn warn(stack: &str) -> Option<String> {
+    fn report(stack: &str) -> Option<String> {
         let parse = |text: &str| {
             let tokens = format!("key = {text}").replace('\'', "\"").parse().unwrap();
             let mut errors = Vec::new();
@@ -129,7 +130,7 @@ mod tests {
             args
         };
         let stack: Vec<_> = stack.split('/').map(parse).collect();
-        check(&stack[0], &stack[1..]).map(|warning| warning.to_string().replace("\\\"", "'"))
+        check(&stack[0], &stack[1..]).map(|message| message.to_string().replace('"', "'"))
     }
 
     #[test]
@@ -152,8 +153,8 @@ mod tests {
                 "['a:<x>', 'a:<y>']",
             ),
         ] {
-            let warning = warn(stack).unwrap();
-            assert!(warning.contains(&format!("`key = {list}`")), "{warning}");
+            let message = report(stack).unwrap();
+            assert!(message.contains(&format!("`key = {list}`")), "{message}");
         }
     }
 
@@ -166,12 +167,12 @@ mod tests {
             "'a:<x>', once = '1h' / 'a:<y>', once = '1h'",
             "'a:<id>', with(id = x) / 'a:<id>', with(id = y)",
         ] {
-            assert!(!warn(stack).unwrap().contains("key = ["), "{stack}");
+            assert!(!report(stack).unwrap().contains("key = ["), "{stack}");
         }
     }
 
     #[test]
-    fn stacks_that_cannot_deadlock_with_themselves_get_no_warning() {
+    fn stacks_that_cannot_deadlock_with_themselves_are_accepted() {
         for stack in [
             "'a:<x>' / 'a:{x}'",
             "'a:<x>' / 'b:<y>'",
@@ -182,7 +183,7 @@ mod tests {
             "'a:<x>', wait = '0s' / 'a:<y>'",
             "'t:<x>:<k>', once = '1h' / ['a:<x>', 'a:<y>']",
         ] {
-            assert_eq!(warn(stack), None, "{stack}");
+            assert_eq!(report(stack), None, "{stack}");
         }
     }
 }

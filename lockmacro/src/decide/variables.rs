@@ -8,7 +8,7 @@ use crate::parse::pattern;
 use crate::parse::signature::{Function, ungrouped};
 use crate::parse::spelling::to_snake_case;
 
-const SCALARS: [&str; 15] = [
+pub(super) const SCALARS: [&str; 15] = [
     "u8", "u16", "u32", "u64", "u128", "usize", "i8", "i16", "i32", "i64", "i128", "isize", "str",
     "String", "Uuid",
 ];
@@ -131,12 +131,14 @@ fn name_whole(pattern: &Pat) -> Option<String> {
 }
 
 /// The `u64` of `Path<u64>`.
-fn find_wrapped(ty: &Type) -> Option<&Type> {
-    if let Type::Path(ty) = ty
+pub(super) fn find_wrapped(ty: &Type) -> Option<&Type> {
+    if let Type::Path(ty) = ungrouped(ty)
         && let PathArguments::AngleBracketed(generics) = &ty.path.segments.last()?.arguments
-        && let GenericArgument::Type(wrapped) = generics.args.first()?
     {
-        return Some(wrapped);
+        return generics.args.iter().find_map(|argument| match argument {
+            GenericArgument::Type(wrapped) => Some(wrapped),
+            _ => None,
+        });
     }
     None
 }

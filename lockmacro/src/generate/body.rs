@@ -5,7 +5,7 @@ use quote::quote_spanned;
 
 use super::{Generator, output};
 use crate::decide::kind::{Holder, Refusal};
-use crate::decide::warnings::locks_below;
+use crate::decide::locks_below;
 use crate::tokens::regrouped;
 
 impl Generator<'_> {

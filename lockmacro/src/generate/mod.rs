@@ -91,7 +91,7 @@ pub(crate) fn locked_function(mut function: Function, plan: &Plan<'_>) -> TokenS
     };
 
     let mut inside = body.attributes.clone();
-    inside.extend(plan.warnings.clone());
+    inside.extend(plan.mistakes.iter().map(syn::Error::to_compile_error));
     inside.extend(match boxed {
         Some(boxed) => boxed.around(statements),
         None => statements,

@@ -6,7 +6,7 @@ use quote::quote_spanned;
 use syn::ReturnType;
 use syn::spanned::Spanned;
 
-use crate::decide::warnings::locks_below;
+use crate::decide::locks_below;
 use crate::parse::signature::{Function, response_trait};
 
 /// Adds the check to `outcome`, the expression that the function returns, if the feature is off.

@@ -5,6 +5,7 @@ use syn::ext::IdentExt;
 use syn::parse::{ParseStream, Parser};
 use syn::{Error, Expr, Ident, Lit, LitStr, Path, Token};
 
+use crate::parse::allow::{self, Check};
 use crate::parse::argument::Argument;
 use crate::parse::computed::Computed;
 use crate::parse::duration::Use;
@@ -23,6 +24,7 @@ pub(crate) struct Args {
     pub(crate) min_hold: Option<Length>,
     /// For how long the function's value is stored.
     pub(crate) once: Option<Length>,
+    /// Also `None` for `fingerprint = false`.
     pub(crate) fingerprint: Option<Fingerprint>,
     /// Computed values for the placeholders.
     pub(crate) with: Computed,
@@ -54,6 +56,8 @@ pub(crate) struct Args {
     pub(crate) or_else: Option<Expr>,
     /// The variable for the held lock.
     pub(crate) guard: Option<Ident>,
+    /// The checks that are turned off.
+    pub(crate) allowed: Vec<Check>,
     /// The path of the crate `lockruntime`.
     pub(crate) runtime: Option<Path>,
     /// `with` has a mistake, so placeholders can't be checked.
@@ -121,6 +125,7 @@ impl Args {
                 | Argument::Endless
                 | Argument::Release
                 | Argument::Guard
+                | Argument::Allow
                 | Argument::Crate => {}
             }
         }
@@ -154,13 +159,15 @@ impl Args {
                 self.with = Computed::parse.parse2(values.stream())?;
                 self.keys_are_unknown = false;
             }
+            Argument::Allow if input.peek(syn::token::Paren) => self.allowed = allow::parse(input)?,
+            Argument::Allow => return Err(wrong("`allow` takes its checks in parentheses")),
             Argument::Key => self.keys = value::keys(&value()?)?,
             Argument::Lease => self.lease = Some(value::length(value()?, Use::Lease)?),
             Argument::Wait => self.wait = Some(value::length(value()?, Use::Wait)?),
             Argument::MaxHold => self.max_hold = Some(value::length(value()?, Use::MaxHold)?),
             Argument::MinHold => self.min_hold = Some(value::length(value()?, Use::MinHold)?),
             Argument::Once => self.once = Some(value::length(value()?, Use::Once)?),
-            Argument::Fingerprint => self.fingerprint = Some(value::fingerprint(value()?)?),
+            Argument::Fingerprint => self.fingerprint = value::fingerprint(value()?)?,
             Argument::OnInterrupted => {
                 self.refuses_if_interrupted = value::on_interrupted(&value()?)?
             }
@@ -275,7 +282,8 @@ mod tests {
         let (args, errors) = read(
             "key = \"a:<id>\", lease = \"30s\", mode = \"queue\", wait = limit::<A, B>(x), crate = ::rt, manager = &self.locks, \
              when = !dry, or_else = |error| Answer::from(error), guard = lock, max_hold = \"5m\", min_hold = least, max_waiters = 3, \
-             watchdog = false, on_lost = \"continue\", reentrant = false, release = \"background\", permits = slots,",
+             watchdog = false, on_lost = \"continue\", reentrant = false, release = \"background\", permits = slots, \
+             allow(literal_text, stacked_keys),",
         );
         assert_eq!(errors, [""; 0]);
         assert_eq!(args.computed().len(), 7);
@@ -284,6 +292,7 @@ mod tests {
         assert!(matches!(args.wait, Some(Length::Computed(_))));
         assert_eq!((args.watchdog, args.reentrant), (Some(false), Some(false)));
         assert!(args.continues_if_lost && args.in_background && args.max_hold.is_some());
+        assert_eq!(args.allowed, [Check::LiteralText, Check::StackedKeys]);
         assert_eq!(args.guard.unwrap(), "lock");
         assert_eq!(args.runtime.unwrap().to_token_stream().to_string(), ":: rt");
     }
@@ -339,7 +348,7 @@ mod tests {
             (
                 "colour = 3",
                 "the supported arguments are `key`, `with`, `lease`, `mode`, `wait`, `max_hold`, `min_hold`, `once`, `fingerprint`, `on_interrupted`, `result_name`, `within`, `transaction`, `pool`, `max_waiters`, `permits`, `access`, `watchdog`, `on_lost`, \
-                 `reentrant`, `endless`, `release`, `manager`, `or_else`, `when`, `guard` and `crate`",
+                 `reentrant`, `endless`, `release`, `manager`, `or_else`, `when`, `guard`, `allow` and `crate`",
             ),
             ("fingerprint = \"<a>\"", "requires `once`"),
             (
@@ -379,6 +388,14 @@ mod tests {
             ),
             ("once = \"1h\", result_name = \"\"", "without its module"),
             ("once = \"1M\"", "is ambiguous"),
+            ("allow = literal_text", "`allow(literal_text)`"),
+            (
+                "allow(deprecated)",
+                "the name of a check: `effect_in_helper`",
+            ),
+            ("allow(\"literal_text\")", "the name of a check"),
+            ("fingerprint = false", "requires `once`"),
+            ("once = \"1h\", fingerprint = true", "must be a template"),
             ("with = id", "in parentheses"),
             ("with(id)", "a name and an expression"),
             ("with(a = 1, a = 2)", "specified twice"),

@@ -58,6 +58,7 @@ arguments! {
     OrElse: "or_else", "or_else = busy";
     When: "when", "when = !dry_run";
     Guard: "guard", "guard = lock";
+    Allow: "allow", "allow(literal_text)";
     Crate: "crate", "crate = path::to::lockruntime";
 }
 

@@ -1,5 +1,6 @@
 //! The first stage: reads the attribute's arguments and the function, each on its own.
 
+pub(crate) mod allow;
 pub(crate) mod args;
 pub(crate) mod argument;
 pub(crate) mod boxed;

@@ -101,11 +101,19 @@ pub(crate) enum Fingerprint {
     Value(Box<Expr>),
 }
 
-pub(crate) fn fingerprint(value: Expr) -> Result<Fingerprint, Error> {
+/// `None` for `false`.
+pub(crate) fn fingerprint(value: Expr) -> Result<Option<Fingerprint>, Error> {
     let message = "the fingerprint must be a template, `fingerprint = \"<amount>:<payee>\"`, or a \
-                   value that implements `Serialize`, `fingerprint = order`";
+                   value that implements `Serialize`, `fingerprint = (amount, &payee)`";
     match (string(&value), &value) {
-        (Some(template), _) => Ok(Fingerprint::Template(template.clone())),
+        (Some(template), _) => Ok(Some(Fingerprint::Template(template.clone()))),
+        (
+            None,
+            Expr::Lit(syn::ExprLit {
+                lit: Lit::Bool(flag),
+                ..
+            }),
+        ) if !flag.value => Ok(None),
         (None, Expr::Lit(_)) => Err(Error::new_spanned(value, message)),
         (
             None,
@@ -116,7 +124,7 @@ pub(crate) fn fingerprint(value: Expr) -> Result<Fingerprint, Error> {
         {
             Err(Error::new_spanned(value, message))
         }
-        (None, _) => Ok(Fingerprint::Value(Box::new(value))),
+        (None, _) => Ok(Some(Fingerprint::Value(Box::new(value)))),
     }
 }
 

@@ -73,7 +73,10 @@ async fn keep_paying(locks: LockManager, caller: usize, paid: Arc<AtomicUsize>) 
             tokio::time::sleep(Duration::from_millis(10)).await;
             Ok::<u64, ()>(call)
         };
-        let request = locks.lock(&key).once(Duration::from_secs(3_600));
+        let request = locks
+            .lock(&key)
+            .once(Duration::from_secs(3_600))
+            .on_interrupted(lockruntime::OnInterrupted::Run);
         if request.run(payment).await.is_ok() {
             paid.fetch_add(1, Ordering::Relaxed);
         }

@@ -66,6 +66,7 @@ fn charge(id: u64, ran: &mut bool) -> String {
 #[distributed_lock(
     key = "boleto:<id>",
     once = "24h",
+    on_interrupted = "run",
     fingerprint = "<id>",
     wait = "5s",
     max_hold = "20s",

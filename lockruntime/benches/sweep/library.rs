@@ -7,14 +7,15 @@ use lockruntime::{LockManager, distributed_lock};
 use crate::call::{Call, Error, Kind, Work};
 
 macro_rules! locked {
-    ($name:ident $($argument:tt)*) => {
-        #[distributed_lock(key = "key:<key>", with(key = id), lease = lease, manager = locks $($argument)*)]
+    ($name:ident $($effect:block)? $(, $option:ident = $value:expr)*) => {
+        #[distributed_lock(key = "key:<key>", with(key = id), lease = lease, manager = locks $(, $option = $value)*)]
         async fn $name(
             locks: &LockManager,
             id: &str,
             lease: Duration,
             work: Work,
         ) -> Result<(), Error> {
+            $($effect)?
             work.await
         }
     };
@@ -24,7 +25,7 @@ locked!(plain);
 locked!(reject, mode = "reject");
 locked!(wait, wait = "2s");
 locked!(unrenewed, watchdog = false);
-locked!(at_most_once, once = "24h", on_interrupted = "refuse");
+locked!(at_most_once { lockruntime::start_effect(); }, once = "24h", on_interrupted = "refuse");
 
 pub(crate) async fn run(
     locks: &LockManager,

@@ -10,7 +10,7 @@
 /// ```
 /// use lockruntime::{LockError, LockManager, distributed_lock, key};
 ///
-/// #[distributed_lock(key = "boleto:<id>", once = "24h", mode = "reject")]
+/// #[distributed_lock(key = "boleto:<id>", once = "24h", on_interrupted = "run", mode = "reject")]
 /// async fn pay(id: &str) -> Result<(), LockError> {
 ///     Ok(())
 /// }
@@ -29,6 +29,9 @@
 /// Pass the string on unchanged, without adding to it, because it starts with an internal marker if
 /// a value contains a `:` or is empty. If a value is empty, the method that receives the string
 /// returns [`LockError::InvalidKey`](crate::LockError::InvalidKey), as the attribute does.
+///
+/// Another tool's placeholder, such as `%s`, doesn't compile. If you mean that text, write
+/// `key!("report:%s", allow(literal_text))`.
 #[macro_export]
 macro_rules! key {
     ($($input:tt)*) => {

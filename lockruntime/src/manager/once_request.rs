@@ -1,6 +1,7 @@
 //! Calls with `once`, without the attribute.
 
 use std::future::Future;
+use std::marker::PhantomData;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -16,18 +17,26 @@ use crate::stored::{OnceCall, OnceOptions};
 /// ```
 /// use std::time::Duration;
 ///
+/// use lockruntime::OnInterrupted;
+///
 /// # async fn body() -> Result<(), Box<dyn std::error::Error>> {
 /// let locks = lockruntime::LockManager::memory();
 /// let day = Duration::from_secs(24 * 60 * 60);
-/// let pay = || async { Ok::<_, std::io::Error>("receipt 1".to_owned()) };
+/// let boleto = || locks.lock("boleto:42").once(day).on_interrupted(OnInterrupted::Refuse);
+/// let pay = || async {
+///     lockruntime::start_effect(); // From here on, the bank may have charged.
+///     Ok::<_, std::io::Error>("receipt 1".to_owned())
+/// };
 ///
-/// let first = locks.lock("boleto:42").once(day).run(pay()).await??;
-/// let second = locks.lock("boleto:42").once(day).run(pay()).await??;
+/// let first = boleto().run(pay()).await??;
+/// let second = boleto().run(pay()).await??;
 /// assert!(!first.replayed && second.replayed);
 /// assert_eq!(first.value, second.value);
 /// # Ok(()) }
 /// # tokio::runtime::Builder::new_current_thread().build().unwrap().block_on(body()).unwrap();
 /// ```
+///
+/// [`run`] and [`try_run`] only compile after [`on_interrupted`]. Until then, `Choice` is `()`.
 ///
 /// # Methods by task
 ///
@@ -49,11 +58,27 @@ use crate::stored::{OnceCall, OnceOptions};
 /// [`try_transaction_in`]: #method.try_transaction_in
 #[derive(Clone, Debug)]
 #[must_use = "a request does nothing until you call `run` or `try_run`"]
-pub struct OnceRequest<'a> {
+pub struct OnceRequest<'a, Choice = OnInterrupted> {
     pub(super) request: LockRequest<'a>,
     pub(super) options: OnceOptions,
     pub(super) fingerprint: Option<&'a str>,
+    choice: PhantomData<Choice>,
 }
+
+/// Holds once a request says what follows an interrupted attempt.
+#[diagnostic::on_unimplemented(
+    message = "`once` needs `on_interrupted`, because after a crash, a deploy or a timeout, nobody \
+               knows whether the work was done",
+    label = "call `.on_interrupted(…)` before this",
+    note = "pass `OnInterrupted::Refuse` for work that must never repeat, such as a payment, and \
+            call `lockruntime::start_effect()` right before that work",
+    note = "pass `OnInterrupted::Run` for work that is safe to repeat, or that checks \
+            `was_interrupted`"
+)]
+pub trait StatesOnInterrupted {}
+
+#[diagnostic::do_not_recommend]
+impl StatesOnInterrupted for OnInterrupted {}
 
 /// The result of a [`OnceRequest`], and whether it was replayed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -82,16 +107,17 @@ impl<'a> LockRequest<'a> {
     ///   result.
     /// * [`on_lost`](Self::on_lost) has no effect: a function that loses its lock is always
     ///   cancelled.
-    pub fn once(self, keep: Duration) -> OnceRequest<'a> {
+    pub fn once(self, keep: Duration) -> OnceRequest<'a, ()> {
         OnceRequest {
             request: self,
             options: OnceOptions::new(keep),
             fingerprint: None,
+            choice: PhantomData,
         }
     }
 }
 
-impl<'a> OnceRequest<'a> {
+impl<'a, Choice> OnceRequest<'a, Choice> {
     /// Sets the data that a retry must not change, such as the amount and the payee.
     ///
     /// If the stored result has a different fingerprint, the call returns
@@ -101,12 +127,19 @@ impl<'a> OnceRequest<'a> {
         self
     }
 
-    /// Sets what the call does if an earlier attempt was interrupted. By default the function runs,
-    /// and can check [`HeldLock::was_interrupted`](crate::HeldLock::was_interrupted) on the lock
-    /// from [`current`](crate::current).
-    pub fn on_interrupted(mut self, on_interrupted: OnInterrupted) -> Self {
+    /// Sets what the call does if an earlier attempt was interrupted, which [`run`](Self::run) and
+    /// [`try_run`](Self::try_run) require.
+    ///
+    /// With [`OnInterrupted::Refuse`], **call [`start_effect`](crate::start_effect) before the work
+    /// that must never repeat**, or an `Err` permits a retry. Only the attribute can check that.
+    pub fn on_interrupted(mut self, on_interrupted: OnInterrupted) -> OnceRequest<'a> {
         self.options.on_interrupted = on_interrupted;
-        self
+        OnceRequest {
+            request: self.request,
+            options: self.options,
+            fingerprint: self.fingerprint,
+            choice: PhantomData,
+        }
     }
 
     /// The limit for the value, in bytes of JSON.
@@ -124,9 +157,9 @@ impl<'a> OnceRequest<'a> {
     }
 
     /// The key is a period of `every`.
-    pub(crate) fn for_period(mut self) -> Self {
+    pub(crate) fn for_period(mut self) -> OnceRequest<'a> {
         self.options.takes_effects = false;
-        self
+        self.on_interrupted(OnInterrupted::Run)
     }
 
     /// Waits for the lock and runs `function`, then atomically stores its value and releases the
@@ -138,7 +171,7 @@ impl<'a> OnceRequest<'a> {
     /// # Cancel safety
     ///
     /// Dropping the future drops `function` and releases the lock. If `function` had started but
-    /// not finished, the attempt leaves a mark, and **the next call runs the function again**.
+    /// not finished, the attempt leaves a mark, and `on_interrupted` decides about the next call.
     /// Inside [`run_to_end`](crate::LockManager::run_to_end), a function that has started isn't
     /// dropped.
     ///
@@ -152,6 +185,7 @@ impl<'a> OnceRequest<'a> {
     pub async fn run<T: Storable, E, F>(self, function: F) -> Result<Result<Done<T>, E>, LockError>
     where
         F: Future<Output = Result<T, E>>,
+        Choice: StatesOnInterrupted,
     {
         self.run_in(Mode::Queue, function).await
     }
@@ -171,6 +205,7 @@ impl<'a> OnceRequest<'a> {
     ) -> Result<Result<Done<T>, E>, LockError>
     where
         F: Future<Output = Result<T, E>>,
+        Choice: StatesOnInterrupted,
     {
         self.run_in(Mode::Reject, function).await
     }

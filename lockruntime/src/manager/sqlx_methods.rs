@@ -53,7 +53,7 @@ impl LockRequest<'_> {
     }
 }
 
-impl OnceRequest<'_> {
+impl<Choice> OnceRequest<'_, Choice> {
     /// [`transaction_in`](Self::transaction_in) for sqlx 0.9.
     ///
     /// # Errors

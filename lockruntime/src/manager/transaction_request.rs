@@ -52,7 +52,7 @@ impl LockRequest<'_> {
     }
 }
 
-impl OnceRequest<'_> {
+impl<Choice> OnceRequest<'_, Choice> {
     /// Like [`run`](Self::run), but runs `function` in a transaction that also commits its result,
     /// so its writes happen exactly once, whatever happens to this process or to the lock. This
     /// also works on a quorum. See the [guide](crate::guide::transaction).

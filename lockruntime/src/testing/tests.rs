@@ -212,7 +212,11 @@ async fn after_its_wait_a_call_tries_the_other_keys_together_and_names_that_wait
 async fn a_result_is_stored_although_the_function_releases_early() {
     let test = TestLocks::new();
     for replayed in [false, true] {
-        let call = test.manager().lock("boleto:42").once(MINUTE);
+        let call = test
+            .manager()
+            .lock("boleto:42")
+            .once(MINUTE)
+            .on_interrupted(crate::OnInterrupted::Run);
         let done = call.run(async { crate::call::nesting::current().unwrap().release().await });
         assert_eq!(done.await.unwrap().unwrap().replayed, replayed);
     }
@@ -222,7 +226,11 @@ async fn a_result_is_stored_although_the_function_releases_early() {
 async fn a_forgotten_result_does_not_come_back_after_min_hold() {
     let test = TestLocks::new();
     let locks = test.manager();
-    let call = locks.lock("boleto:42").min_hold(MINUTE).once(MINUTE * 10);
+    let call = locks
+        .lock("boleto:42")
+        .min_hold(MINUTE)
+        .once(MINUTE * 10)
+        .on_interrupted(crate::OnInterrupted::Run);
     call.run(async { Ok::<_, ()>(7) }).await.unwrap().unwrap();
     assert!(locks.forget_result("boleto:42").await.unwrap());
     tokio::time::sleep(MINUTE * 2).await;
@@ -289,7 +297,13 @@ async fn a_call_inside_once_can_release_its_own_key() {
             lock.release().await.unwrap();
             ["a", "b"].map(|key| lock.of(key).unwrap().is_held())
         });
-        let done = test.manager().lock("a").once(MINUTE).run(inner).await;
+        let done = test
+            .manager()
+            .lock("a")
+            .once(MINUTE)
+            .on_interrupted(crate::OnInterrupted::Run)
+            .run(inner)
+            .await;
         assert_eq!(done.unwrap().unwrap().value, [true, false], "{keys:?}");
     }
 }

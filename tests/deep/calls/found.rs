@@ -19,12 +19,17 @@ type Done = Result<(), Error>;
 const MILLI: Duration = Duration::from_millis(1);
 const SECOND: Duration = Duration::from_secs(1);
 
-#[distributed_lock(key = "order", once = "24h", on_interrupted = "refuse")]
+#[distributed_lock(
+    key = "order",
+    once = "24h",
+    on_interrupted = "refuse",
+    allow(effect_in_helper)
+)]
 async fn checkout(work: impl Future<Output = Done>) -> Done {
     work.await
 }
 
-#[distributed_lock(key = "invoice", once = "24h")]
+#[distributed_lock(key = "invoice", once = "24h", on_interrupted = "run")]
 async fn run_once(work: impl Future<Output = Done>) -> Done {
     work.await
 }
@@ -195,7 +200,11 @@ fn a_limit_that_passes_before_the_first_poll_leaves_no_warning_and_no_mark() {
         let process = TestLocks::new();
         let locks = process.manager();
         let request = locks.lock("order").max_hold(Duration::from_nanos(1));
-        let outcome = request.once(60 * SECOND).run(succeed_after(0)).await;
+        let outcome = request
+            .once(60 * SECOND)
+            .on_interrupted(lockruntime::OnInterrupted::Run)
+            .run(succeed_after(0))
+            .await;
         assert!(matches!(outcome, Err(LockError::HoldCapReached { .. })));
         assert!(locks.interrupted("order").await.unwrap().is_none());
     });
@@ -208,7 +217,11 @@ async fn a_result_that_misses_the_end_of_its_lease_refuses_a_waiter_and_is_still
     let process = TestLocks::new();
     let other = process.another_process();
     let request = process.manager().lock("order");
-    let request = request.lease(SECOND).watchdog(false).once(60 * SECOND);
+    let request = request
+        .lease(SECOND)
+        .watchdog(false)
+        .once(60 * SECOND)
+        .on_interrupted(lockruntime::OnInterrupted::Run);
     let retry = async || {
         let work = async { panic!("it ran twice") };
         other.manager().scope(checkout(work)).await
@@ -257,11 +270,15 @@ async fn a_result_keeps_its_lock_if_an_outage_ends_just_before_the_lease() {
     let other = process.another_process();
     let request = process.manager().lock("invoice").lease(3 * SECOND);
     // The release only times out after the lease, so the lock needs a renewal in between.
-    let first = request.watchdog(false).once(60 * SECOND).run(async {
-        sleep(2_900 * MILLI).await;
-        process.cut();
-        Done::Ok(())
-    });
+    let first = request
+        .watchdog(false)
+        .once(60 * SECOND)
+        .on_interrupted(lockruntime::OnInterrupted::Run)
+        .run(async {
+            sleep(2_900 * MILLI).await;
+            process.cut();
+            Done::Ok(())
+        });
     let retry = other.manager().scope(async {
         sleep(2_950 * MILLI).await;
         process.heal();

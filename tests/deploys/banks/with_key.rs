@@ -39,7 +39,9 @@ impl Bank {
 #[distributed_lock(
     key = "boleto:<id>",
     once = "7d",
-    // On the page: on_interrupted = "refuse", wait = "8s"
+    // On the page: on_interrupted = "refuse",
+    on_interrupted = "run",
+    fingerprint = cents,
     wait = "8s"
 )]
 async fn charge_once(bank: &Bank, id: u64, cents: u64) -> Result<Receipt, PayError> {

@@ -10,6 +10,8 @@ use crate::payments::PayError;
 #[distributed_lock(
     key = "boleto:<id>",
     once = "7d",
+    on_interrupted = "run",
+    fingerprint = cents,
     guard = lock,
     wait = "8s"
 )]

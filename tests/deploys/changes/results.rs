@@ -13,7 +13,7 @@ async fn on_new_backend(test: impl Future<Output = ()>) {
     TestLocks::new().manager().scope(test).await;
 }
 
-#[distributed_lock(key = "result:<id>", once = "2d")]
+#[distributed_lock(key = "result:<id>", once = "2d", on_interrupted = "run")]
 async fn pay<T: Serialize + DeserializeOwned>(id: u64, value: T) -> Result<T, LockError> {
     Ok(value)
 }
@@ -31,7 +31,7 @@ async fn assert_compatible(new: impl AsyncFn(u64, u64) -> Result<u64, LockError>
 #[tokio::test(start_paused = true)]
 async fn results_survive_a_new_fingerprint_lease_mode_and_names_with_result_name() {
     #[distributed_lock(
-        key = "result:<number>", once = "2d", result_name = "pay",
+        key = "result:<number>", once = "2d", on_interrupted = "run", result_name = "pay",
         fingerprint = value, lease = "5s", mode = "reject"
     )]
     async fn settle(number: u64, value: u64) -> Result<u64, LockError> {
@@ -42,13 +42,19 @@ async fn results_survive_a_new_fingerprint_lease_mode_and_names_with_result_name
 
 #[tokio::test(start_paused = true)]
 async fn results_survive_wrapping_the_return_type_in_a_result() {
-    #[distributed_lock(key = "result:<id>", once = "2d", result_name = "pay", or_else = |_| axum::Json(0))]
+    #[distributed_lock(key = "result:<id>", once = "2d", on_interrupted = "run", result_name = "pay", or_else = |_| axum::Json(0), fingerprint = false)]
     async fn pay_or_zero(id: u64, value: u64) -> axum::Json<u64> {
         axum::Json(value)
     }
     assert_compatible(async |id, value| Ok(pay_or_zero(id, value).await.0)).await;
 
-    #[distributed_lock(key = "result:1", once = "2d", result_name = "pay", mode = "skip")]
+    #[distributed_lock(
+        key = "result:1",
+        once = "2d",
+        on_interrupted = "run",
+        result_name = "pay",
+        mode = "skip"
+    )]
     async fn pay_or_skip() {}
     on_new_backend(async {
         pay_or_skip().await;
@@ -59,7 +65,12 @@ async fn results_survive_wrapping_the_return_type_in_a_result() {
 
 #[tokio::test(start_paused = true)]
 async fn a_rename_without_result_name_points_to_the_page_until_the_ttl_ends() {
-    #[distributed_lock(key = "result:<id>", once = "2d")]
+    #[distributed_lock(
+        key = "result:<id>",
+        once = "2d",
+        on_interrupted = "run",
+        fingerprint = false
+    )]
     async fn renamed(id: u64, value: u64) -> Result<u64, LockError> {
         Ok(value)
     }
@@ -149,7 +160,13 @@ async fn an_old_version_only_fails_on_a_new_variant_once_that_is_returned() {
 
 #[tokio::test(start_paused = true)]
 async fn a_longer_ttl_does_not_extend_earlier_results() {
-    #[distributed_lock(key = "result:<id>", once = "7d", result_name = "pay")]
+    #[distributed_lock(
+        key = "result:<id>",
+        once = "7d",
+        on_interrupted = "run",
+        result_name = "pay",
+        fingerprint = false
+    )]
     async fn pay_for_a_week(id: u64, value: u64) -> Result<u64, LockError> {
         Ok(value)
     }

@@ -17,6 +17,7 @@ static LOCKS: LazyLock<LockManager> =
 
 struct Order {
     id: String,
+    cents: u64,
     ending: Ending,
     hangs: Notify,
 }
@@ -25,6 +26,7 @@ impl Order {
     fn new(id: &str, ending: Ending) -> Self {
         Self {
             id: id.into(),
+            cents: 990,
             ending,
             hangs: Notify::new(),
         }
@@ -47,7 +49,7 @@ impl Order {
 }
 
 // Begin key_changes.md
-#[distributed_lock(key = "order:<order.id>", once = "24h", wait = "8s")]
+#[distributed_lock(key = "order:<order.id>", once = "24h", on_interrupted = "run", fingerprint = order.cents, wait = "8s")]
 async fn pay(db: &PgPool, order: &Order) -> Result<i64, Failure> {
     let mut tx = db.begin().await?;
     let id = record(&mut tx, order).await?;
@@ -55,13 +57,19 @@ async fn pay(db: &PgPool, order: &Order) -> Result<i64, Failure> {
     Ok(id)
 }
 
-#[distributed_lock(key = "order:<order.id>", once = "24h", wait = "8s", within = tx, manager = LOCKS)]
+#[distributed_lock(key = "order:<order.id>", once = "24h", fingerprint = order.cents, wait = "8s", within = tx, manager = LOCKS)]
 async fn record(tx: &mut PgConnection, order: &Order) -> Result<i64, Failure> {
     order.insert(tx).await // your statements
 }
 // End key_changes.md
 
-#[distributed_lock(key = "order:<order.id>", once = "24h", result_name = "pay")]
+#[distributed_lock(
+    key = "order:<order.id>",
+    once = "24h",
+    on_interrupted = "run",
+    result_name = "pay",
+    fingerprint = false
+)]
 async fn pay_without_within(db: &PgPool, order: &Order) -> Result<i64, Failure> {
     commit(db, async |tx| order.insert(tx).await).await
 }
@@ -159,7 +167,7 @@ async fn a_plain_once_around_the_transaction_adds_within_without_a_second_row() 
     assert_eq!(site.read_rows(&order).await.len(), 2);
 }
 
-#[distributed_lock(key = "<prefix>:<order.id>", once = "24h", within = tx, manager = locks)]
+#[distributed_lock(key = "<prefix>:<order.id>", once = "24h", within = tx, manager = locks, fingerprint = false)]
 async fn write(
     tx: &mut PgConnection,
     locks: &LockManager,
@@ -171,7 +179,13 @@ async fn write(
 
 #[tokio::test]
 async fn the_plain_once_and_within_can_share_their_manager() {
-    #[distributed_lock(key = "shared:<order.id>", once = "24h", result_name = "write")]
+    #[distributed_lock(
+        key = "shared:<order.id>",
+        once = "24h",
+        on_interrupted = "run",
+        result_name = "write",
+        fingerprint = false
+    )]
     async fn write_and_commit(site: &Site, order: &Order) -> Result<i64, Failure> {
         commit(&site.db, async |tx| {
             write(tx, &site.locks, "shared", order).await
@@ -189,7 +203,7 @@ async fn the_plain_once_and_within_can_share_their_manager() {
 }
 
 async fn change_with_within(new_locks: &LockManager, new_prefix: &str) {
-    #[distributed_lock(key = "old:<order.id>", once = "24h", result_name = "write", within = tx, manager = LOCKS)]
+    #[distributed_lock(key = "old:<order.id>", once = "24h", result_name = "write", within = tx, manager = LOCKS, fingerprint = false)]
     async fn write_both(
         tx: &mut PgConnection,
         locks: &LockManager,
@@ -224,14 +238,14 @@ async fn within_on_both_functions_changes_the_app() {
     .await;
 }
 
-#[distributed_lock(key = "<prefix>:<order.id>", once = "24h", result_name = "write", transaction = tx, pool = db)]
+#[distributed_lock(key = "<prefix>:<order.id>", once = "24h", result_name = "write", transaction = tx, pool = db, fingerprint = false)]
 async fn transact(db: &PgPool, prefix: &str, order: &Order) -> Result<i64, Failure> {
     order.insert(tx).await
 }
 
 #[tokio::test]
 async fn within_inside_a_function_with_transaction_changes_its_key() {
-    #[distributed_lock(key = "old:<order.id>", once = "24h", result_name = "write", transaction = tx, pool = db)]
+    #[distributed_lock(key = "old:<order.id>", once = "24h", result_name = "write", transaction = tx, pool = db, fingerprint = false)]
     async fn transact_both(
         db: &PgPool,
         locks: &LockManager,

@@ -27,7 +27,7 @@ async fn pay(id: u64) -> Result<(), LockError> {
     Ok(())
 }
 
-#[distributed_lock(key = "refund:<id>", once = "1h")]
+#[distributed_lock(key = "refund:<id>", once = "1h", on_interrupted = "run")]
 async fn refund(id: u64) -> Result<(), LockError> {
     Ok(())
 }

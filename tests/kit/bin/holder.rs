@@ -242,7 +242,7 @@ struct Receipt {
     number: u64,
 }
 
-#[distributed_lock(key = "boleto:<id>", once = "24h")]
+#[distributed_lock(key = "boleto:<id>", once = "24h", on_interrupted = "run")]
 async fn charge_once(id: u64, keyed: bool, bank: &Witness) -> Result<Receipt, LockError> {
     Ok(charge_bank(id, keyed, bank).await)
 }

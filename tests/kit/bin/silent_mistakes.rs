@@ -62,7 +62,10 @@ async fn skip_in_outage(scheme: &str, count: usize) {
 async fn play(scene: &str, locks: &LockManager) {
     match scene {
         "lock" => {
-            let once = locks.lock("private:<id>").once(HOUR);
+            let once = locks
+                .lock("private:<id>")
+                .once(HOUR)
+                .on_interrupted(lockruntime::OnInterrupted::Run);
             once.run(async { Ok::<_, ()>(()) }).await.unwrap().unwrap();
         }
         "lock_all" => locks

@@ -21,12 +21,17 @@ async fn time_out() -> Outcome {
     Err("no answer".into())
 }
 
-#[distributed_lock(key = "<key>", once = "24h", on_interrupted = "refuse")]
+#[distributed_lock(
+    key = "<key>",
+    once = "24h",
+    on_interrupted = "refuse",
+    allow(effect_in_helper)
+)]
 async fn refusing(key: &str, body: impl Future<Output = Outcome>) -> Outcome {
     body.await
 }
 
-#[distributed_lock(key = "<key>", once = "24h", when = is_locked)]
+#[distributed_lock(key = "<key>", once = "24h", on_interrupted = "run", when = is_locked)]
 async fn rerunning(key: &str, is_locked: bool, body: impl Future<Output = Outcome>) -> Outcome {
     body.await
 }
@@ -51,7 +56,12 @@ fn marked_by(call: impl AsyncFnOnce(LockManager) -> Outcome) -> Vec<String> {
 
 #[test]
 fn an_effect_passes_plain_locks_and_functions_without_a_lock() {
-    #[distributed_lock(key = "transfer", once = "24h", on_interrupted = "refuse")]
+    #[distributed_lock(
+        key = "transfer",
+        once = "24h",
+        on_interrupted = "refuse",
+        allow(effect_in_helper)
+    )]
     #[distributed_lock(key = ["account:1", "account:2"])]
     async fn transfer() -> Outcome {
         rerunning("unlocked", false, time_out()).await
@@ -175,7 +185,7 @@ async fn the_period_of_a_job_takes_no_effect_and_no_mark() {
 
 #[test]
 fn an_error_after_an_effect_is_logged_with_its_key_and_counted() {
-    #[distributed_lock(key = "unknown-outcome:<id>", once = "24h")]
+    #[distributed_lock(key = "unknown-outcome:<id>", once = "24h", on_interrupted = "run")]
     async fn pay(id: u8) -> Outcome {
         if id == 1 {
             time_out().await

@@ -46,7 +46,7 @@ async fn a_value_of_a_key_can_be_computed() {
 
 #[tokio::test]
 async fn a_value_is_computed_once_and_only_for_a_lock() {
-    #[distributed_lock(key = "order:<id>", with(id = { count.set(count.get() + 1); id.unwrap() }), when = id.is_some(), once = "1h", fingerprint = "<id>")]
+    #[distributed_lock(key = "order:<id>", with(id = { count.set(count.get() + 1); id.unwrap() }), when = id.is_some(), once = "1h", on_interrupted = "run", fingerprint = "<id>")]
     async fn pay(id: Option<u64>, count: &Cell<u8>) -> Result<u8, LockError> {
         Ok(count.get())
     }
@@ -57,7 +57,7 @@ async fn a_value_is_computed_once_and_only_for_a_lock() {
 
 #[tokio::test]
 async fn a_fingerprint_is_any_value_with_serialize() {
-    #[distributed_lock(key = "order", once = "1h", fingerprint = (&order, note))]
+    #[distributed_lock(key = "order", once = "1h", on_interrupted = "run", fingerprint = (&order, note))]
     async fn pay(order: Order, note: Option<&str>) -> Result<usize, LockError> {
         Ok(order.items.len())
     }
@@ -83,6 +83,7 @@ async fn a_fingerprint_is_any_value_with_serialize() {
     let by_hand = locks
         .lock("order")
         .once(std::time::Duration::from_secs(60))
+        .on_interrupted(lockruntime::OnInterrupted::Run)
         .fingerprint(&text);
     assert_eq!(
         by_hand
@@ -95,7 +96,12 @@ async fn a_fingerprint_is_any_value_with_serialize() {
     );
 }
 
-#[distributed_lock(key = "k%{{:<a>:<b>", once = "1h", mode = "reject")]
+#[distributed_lock(
+    key = "k%{{:<a>:<b>",
+    once = "1h",
+    on_interrupted = "run",
+    mode = "reject"
+)]
 async fn annotated(a: &str, b: &str) -> Result<String, LockError> {
     own_key()
 }

@@ -1,4 +1,4 @@
-//! Following a message's advice works, and a warning alone never changes a key.
+//! Following a message's advice works, and `allow` never changes a key.
 
 use lockruntime::{LockError, LockManager, distributed_lock, key};
 
@@ -7,28 +7,28 @@ fn own_key() -> Result<String, LockError> {
 }
 
 #[tokio::test]
-async fn a_warning_does_not_change_the_key_of_the_attribute() {
-    #[expect(deprecated, reason = "a released program may have this key")]
-    #[distributed_lock(key = "a:#id:$id:{{id}}:%s:#p0:/:id:[id]:#{n}:${n}:id")]
-    async fn released(id: u64, n: u8) -> Result<String, LockError> {
+async fn allow_does_not_change_the_key_of_the_attribute() {
+    #[distributed_lock(
+        key = "a:#id:$id:{{id}}:%s:#p0:/:id:[id]:#{n}:${n}:id",
+        allow(literal_text)
+    )]
+    async fn literal(id: u64, n: u8) -> Result<String, LockError> {
         assert_eq!(id, 10);
         own_key()
     }
-    let key = LockManager::memory().scope(released(10, 7)).await.unwrap();
+    let key = LockManager::memory().scope(literal(10, 7)).await.unwrap();
     assert_eq!(key, "a:#id:$id:%7Bid%7D:%25s:#p0:/:id:[id]:#7:$7:id");
 }
 
 #[test]
-fn a_warning_does_not_change_the_value_of_the_macro() {
+fn allow_does_not_change_the_value_of_the_macro() {
     let id = 10;
-    #[expect(deprecated, reason = "a released program may have this key")]
-    let key: String = key!("a:%s:#{id}");
+    let key: String = key!("a:%s:#{id}", allow(literal_text));
     assert_eq!(key, "a:%s:#10");
 }
 
 #[test]
-#[deny(deprecated)]
-fn angle_brackets_keep_a_sigil_without_a_warning() {
+fn angle_brackets_keep_a_sigil_without_allow() {
     let id = 10;
     assert_eq!(key!("a:#<id>:$<id>"), "a:#10:$10");
 }

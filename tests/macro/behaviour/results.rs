@@ -8,19 +8,24 @@ struct Payment;
 struct Refund;
 
 impl Payment {
-    #[distributed_lock(key = "order:<id>", once = "24h")]
+    #[distributed_lock(key = "order:<id>", once = "24h", on_interrupted = "run")]
     async fn execute(&self, id: u64) -> Result<String, LockError> {
         Ok(format!("paid {id}"))
     }
 }
 
 impl Refund {
-    #[distributed_lock(key = "order:<id>", once = "24h")]
+    #[distributed_lock(key = "order:<id>", once = "24h", on_interrupted = "run")]
     async fn execute(&self, id: u64) -> Result<String, LockError> {
         Ok(format!("refunded {id}"))
     }
 
-    #[distributed_lock(key = "order:<id>", once = "24h", result_name = "Payment::execute")]
+    #[distributed_lock(
+        key = "order:<id>",
+        once = "24h",
+        on_interrupted = "run",
+        result_name = "Payment::execute"
+    )]
     async fn renamed(&self, id: u64) -> Result<String, LockError> {
         Ok(format!("renamed {id}"))
     }
@@ -29,7 +34,7 @@ impl Refund {
 trait Command {
     const NAME: &str;
 
-    #[distributed_lock(key = "order:<id>", once = "24h")]
+    #[distributed_lock(key = "order:<id>", once = "24h", on_interrupted = "run")]
     async fn run(&self, id: u64) -> Result<String, LockError> {
         Ok(format!("{} {id}", Self::NAME))
     }
@@ -46,7 +51,7 @@ impl Command for Refund {
 macro_rules! settles {
     ($($module:ident),*) => {$(
         mod $module {
-            #[lockruntime::distributed_lock(key = "order:<id>", once = "24h")]
+            #[lockruntime::distributed_lock(key = "order:<id>", once = "24h", on_interrupted = "run")]
             pub(super) async fn settle(id: u64) -> Result<String, lockruntime::LockError> {
                 Ok(stringify!($module).to_owned())
             }
@@ -94,7 +99,12 @@ async fn result_name_keeps_results_over_a_rename_in_both_directions() {
 
 #[tokio::test]
 async fn a_generic_function_is_one_function() {
-    #[distributed_lock(key = "order:<id>", once = "24h")]
+    #[distributed_lock(
+        key = "order:<id>",
+        once = "24h",
+        on_interrupted = "run",
+        fingerprint = false
+    )]
     async fn pay(id: impl Display, by: &str) -> Result<String, LockError> {
         Ok(by.to_owned())
     }
@@ -107,11 +117,11 @@ async fn a_generic_function_is_one_function() {
 
 #[tokio::test]
 async fn a_later_call_gets_the_same_value_or_none() {
-    #[distributed_lock(key = "job", once = "24h", mode = "skip")]
+    #[distributed_lock(key = "job", once = "24h", on_interrupted = "run", mode = "skip")]
     async fn job() -> Result<Option<()>, LockError> {
         Ok(Some(()))
     }
-    #[distributed_lock(key = "list", once = "24h")]
+    #[distributed_lock(key = "list", once = "24h", on_interrupted = "run")]
     async fn list() -> Result<Vec<Option<f64>>, LockError> {
         Ok(vec![Some(f64::INFINITY)])
     }
@@ -125,7 +135,7 @@ async fn a_later_call_gets_the_same_value_or_none() {
 
 #[tokio::test]
 async fn a_call_without_its_lock_neither_reads_nor_stores() {
-    #[distributed_lock(key = "order", once = "24h", on_interrupted = "refuse", when = locked)]
+    #[distributed_lock(key = "order", once = "24h", on_interrupted = "refuse", when = locked, allow(effect_in_helper), fingerprint = false)]
     async fn pay(locked: bool, value: u8) -> Result<u8, LockError> {
         Ok(value)
     }
@@ -145,20 +155,31 @@ async fn a_call_without_its_lock_neither_reads_nor_stores() {
 
 #[tokio::test]
 async fn the_type_of_a_value_may_be_generic_or_hidden() {
-    #[distributed_lock(key = "value", once = "24h")]
+    #[distributed_lock(key = "value", once = "24h", on_interrupted = "run")]
     async fn value<T: lockruntime::Storable + Send>(value: T) -> Result<T, LockError> {
         Ok(value)
     }
-    #[distributed_lock(key = "output", once = "24h")]
+    #[distributed_lock(key = "output", once = "24h", on_interrupted = "run")]
     async fn output<R: lockruntime::OnceOutput + lockruntime::FromLockError>(output: R) -> R {
         output
     }
-    #[distributed_lock(key = "hidden", once = "24h")]
+    #[distributed_lock(
+        key = "hidden",
+        once = "24h",
+        on_interrupted = "run",
+        fingerprint = false
+    )]
     async fn hidden(value: u8) -> Result<impl Display, LockError> {
         Ok(value)
     }
     // its future is `Send`, although its error isn't
-    #[distributed_lock(key = "local", once = "24h", release = "background")]
+    #[distributed_lock(
+        key = "local",
+        once = "24h",
+        on_interrupted = "run",
+        release = "background",
+        fingerprint = false
+    )]
     async fn local(value: u8) -> Result<u8, Box<dyn std::error::Error>> {
         Ok(value)
     }

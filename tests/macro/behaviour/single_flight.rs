@@ -246,7 +246,12 @@ async fn a_panic_gives_each_caller_an_error_and_runs_no_other_work() {
 #[tokio::test]
 async fn a_panic_of_the_work_leaves_no_mark_on_its_callers_payment() {
     let locks = LockManager::memory();
-    let once = || locks.lock("pay").once(Duration::from_secs(60));
+    let once = || {
+        locks
+            .lock("pay")
+            .once(Duration::from_secs(60))
+            .on_interrupted(lockruntime::OnInterrupted::Run)
+    };
     let pay = async { Flights::new().run(1, async { panic!("on purpose") }).await };
     locks.scope(once().run(pay)).await.unwrap().unwrap_err();
     let retry = once().on_interrupted(lockruntime::OnInterrupted::Refuse);

@@ -22,7 +22,12 @@ impl Shop {
         self.0.lock().unwrap().clone()
     }
 
-    #[distributed_lock(key = "order:1", once = "24h", max_hold = "60s")]
+    #[distributed_lock(
+        key = "order:1",
+        once = "24h",
+        on_interrupted = "run",
+        max_hold = "60s"
+    )]
     async fn checkout(&self, takes: Duration) -> Result<u8, LockError> {
         self.note("charged");
         pass(takes).await;
@@ -100,7 +105,12 @@ fn outside_of_tokio_the_rest_runs_in_a_thread() {
             begin.send(()).unwrap();
             goes.await.map(|()| 1).map_err(drop)
         };
-        inside.lock("k").once(SECOND * 600).run(function).await
+        inside
+            .lock("k")
+            .once(SECOND * 600)
+            .on_interrupted(lockruntime::OnInterrupted::Run)
+            .run(function)
+            .await
     });
     drop(futures_executor::block_on(futures_util::future::select(
         Box::pin(call),
@@ -110,6 +120,7 @@ fn outside_of_tokio_the_rest_runs_in_a_thread() {
     let retry = manager
         .lock("k")
         .once(SECOND * 600)
+        .on_interrupted(lockruntime::OnInterrupted::Run)
         .run(async { Ok::<_, ()>(2) });
     assert_eq!(futures_executor::block_on(retry).unwrap().unwrap().value, 1);
 }

@@ -1,8 +1,6 @@
 //! One body in a plain function and under each kind of call, for the script `run` in this folder.
 //! Each function runs once, and never takes its branch.
 
-#![expect(deprecated, reason = "the same body can't use a transaction")]
-
 use axum::http::StatusCode;
 use axum::response::IntoResponse;
 use lockruntime::{LockError, LockManager, distributed_lock};
@@ -60,7 +58,12 @@ async fn with_or_else(id: u64) -> Fee {
     Ok(Some(fee))
 }
 
-#[distributed_lock(key = "stored", once = "1h")]
+#[distributed_lock(
+    key = "stored",
+    once = "1h",
+    on_interrupted = "run",
+    fingerprint = false
+)]
 async fn stored(id: u64) -> Fee {
     let mut fee = id; // compared
     tokio::task::yield_now().await;
@@ -91,7 +94,7 @@ async fn within(id: u64, tx: &mut PgConnection) -> Fee {
     Ok(Some(fee))
 }
 
-#[distributed_lock(key = "stored_within", once = "1h", within = tx)]
+#[distributed_lock(key = "stored_within", once = "1h", within = tx, fingerprint = false)]
 async fn stored_within(id: u64, tx: &mut PgConnection) -> Fee {
     let mut fee = id; // compared
     tokio::task::yield_now().await;
@@ -101,7 +104,7 @@ async fn stored_within(id: u64, tx: &mut PgConnection) -> Fee {
     Ok(Some(fee))
 }
 
-#[distributed_lock(key = "transacted", transaction = _tx, pool = db)]
+#[distributed_lock(key = "transacted", transaction = _tx, pool = db, allow(unused_transaction))]
 async fn transacted(id: u64, db: &PgPool) -> Fee {
     let mut fee = id; // compared
     tokio::task::yield_now().await;
@@ -111,7 +114,7 @@ async fn transacted(id: u64, db: &PgPool) -> Fee {
     Ok(Some(fee))
 }
 
-#[distributed_lock(key = "stored_transacted", once = "1h", transaction = _tx, pool = db)]
+#[distributed_lock(key = "stored_transacted", once = "1h", transaction = _tx, pool = db, allow(unused_transaction), fingerprint = false)]
 async fn stored_transacted(id: u64, db: &PgPool) -> Fee {
     let mut fee = id; // compared
     tokio::task::yield_now().await;
@@ -131,7 +134,12 @@ async fn responding(id: u64) -> impl IntoResponse {
     fee.to_string()
 }
 
-#[distributed_lock(key = "stored_response", once = "1h")]
+#[distributed_lock(
+    key = "stored_response",
+    once = "1h",
+    on_interrupted = "run",
+    fingerprint = false
+)]
 async fn stored_response(id: u64) -> impl IntoResponse {
     let mut fee = id; // compared
     tokio::task::yield_now().await;

@@ -61,8 +61,6 @@ fn our_words(headline: &str) -> Vec<&str> {
     let (level, message) = headline.split_once(": ").expect("a message");
     match level {
         _ if FROM_RUSTC.iter().any(|start| message.starts_with(start)) => Vec::new(),
-        // our warnings are the notes of deprecated constants
-        _ if message.starts_with("use of deprecated") => message.splitn(2, "`: ").skip(1).collect(),
         "error" => vec![message],
         // rustc fills in the names of types
         "error[E0277]" => message.split('`').step_by(2).collect(),

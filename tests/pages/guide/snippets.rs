@@ -200,6 +200,7 @@ mod consumer {
 
     struct Message {
         id: String,
+        body: String,
     }
 
     // Begin consumers.md
@@ -209,7 +210,7 @@ mod consumer {
         Ok(tx.commit().await?)
     }
 
-    #[distributed_lock(key = "orders:<message.id>", once = "7d", wait = "3s", within = tx)]
+    #[distributed_lock(key = "orders:<message.id>", once = "7d", fingerprint = message.body, wait = "3s", within = tx)]
     async fn insert_order(tx: &mut sqlx::PgConnection, message: &Message) -> Result<(), Failure> {
         sqlx::query("INSERT INTO orders VALUES ($1)")
             .bind(&message.id)
@@ -227,7 +228,10 @@ mod consumer {
         let locks = LockManager::without_storage("orders", "test").unwrap();
         let deliver = |id: &str| {
             let db = db.clone();
-            let message = Message { id: id.to_owned() };
+            let message = Message {
+                id: id.to_owned(),
+                body: "an order".to_owned(),
+            };
             locks.run_to_end(async move { handle(&db, &message).await })
         };
         tokio::try_join!(deliver("good"), deliver("good")).unwrap();
@@ -254,7 +258,10 @@ mod outages {
         let locks = process.manager();
         let charge = async |amount: &str| {
             let lock = locks.lock("charge:1").wait(Duration::from_secs(1));
-            let once = lock.once(Duration::from_secs(60)).fingerprint(amount);
+            let once = lock
+                .once(Duration::from_secs(60))
+                .on_interrupted(lockruntime::OnInterrupted::Run)
+                .fingerprint(amount);
             once.run(async { Ok::<_, ()>(()) }).await
         };
         charge("1").await.unwrap().unwrap();
@@ -282,6 +289,7 @@ mod inner_locks {
     /// `apply` takes the error, as if one of its own locked calls had returned it.
     struct Message {
         id: usize,
+        body: String,
         error: Mutex<Option<Failure>>,
     }
 
@@ -289,6 +297,8 @@ mod inner_locks {
     #[distributed_lock(
         key = "orders:<message.id>",
         once = "7d",
+        on_interrupted = "run",
+        fingerprint = message.body,
         wait = "3s",
         max_hold = "10s"
     )]
@@ -337,7 +347,11 @@ mod inner_locks {
             let error = Failure::from(error);
             assert!(is_outage(&error), "{text}");
             let error = Mutex::new(Some(error));
-            let message = Message { id, error };
+            let message = Message {
+                id,
+                body: "an order".to_owned(),
+                error,
+            };
             let failure = process.manager().scope(handle(&message)).await.unwrap_err();
             assert!(!is_outage(&failure), "{text}");
             assert_eq!(failure.to_string(), text);

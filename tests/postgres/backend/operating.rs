@@ -82,6 +82,7 @@ async fn lockctl_shows_releases_and_forgets() {
     let done = locks
         .lock("boleto:42")
         .once(LONG * 10)
+        .on_interrupted(lockruntime::OnInterrupted::Run)
         .run(async { Ok::<_, ()>(1) });
     done.await.unwrap().unwrap();
     assert!(

@@ -64,10 +64,14 @@ async fn a_lock_survives_a_silent_drop_after_a_slow_period() {
 }
 
 async fn pay(locks: &LockManager, receipt: u32, meanwhile: impl FnOnce()) -> u32 {
-    let call = locks.lock("boleto:42").once(LONG * 10).run(async {
-        meanwhile();
-        Ok::<_, ()>(receipt)
-    });
+    let call = locks
+        .lock("boleto:42")
+        .once(LONG * 10)
+        .on_interrupted(lockruntime::OnInterrupted::Run)
+        .run(async {
+            meanwhile();
+            Ok::<_, ()>(receipt)
+        });
     call.await.unwrap().unwrap().value
 }
 

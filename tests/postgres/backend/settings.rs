@@ -43,7 +43,10 @@ async fn hand_off(one: &LockManager, other: &LockManager, name: &str) {
     assert!(refused.is_busy(), "{name}: {refused}");
     next.release().await.unwrap();
     for (locks, value) in [(one, RECEIPT), (other, "another")] {
-        let call = locks.lock(KEY).once(LONG * 10);
+        let call = locks
+            .lock(KEY)
+            .once(LONG * 10)
+            .on_interrupted(lockruntime::OnInterrupted::Run);
         let done = call.run(async { Ok::<_, ()>(value.to_owned()) }).await;
         assert_eq!(done.unwrap().unwrap().value, RECEIPT, "{name}");
     }

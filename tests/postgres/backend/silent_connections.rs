@@ -185,7 +185,10 @@ async fn a_large_result_gets_time_to_share_a_slow_link() {
     assert_works(&locks).await;
     let start = Instant::now();
     proxy.swallow_reply(|request| Verb::of(request) == Some(Verb::Release), None);
-    let once = locks.lock("boleto:large").once(LONG);
+    let once = locks
+        .lock("boleto:large")
+        .once(LONG)
+        .on_interrupted(lockruntime::OnInterrupted::Run);
     let pay = once.run(async { Ok::<_, ()>("x".repeat(250_000)) });
     timing::soon("it is stored", pay).await.unwrap().unwrap();
     // Beside two more of its size, the result takes this long at 250 kB/s.

@@ -123,6 +123,7 @@ async fn keys_and_results_have_any_length_and_any_characters() {
             let done = locks
                 .lock(key)
                 .once(LONG)
+                .on_interrupted(lockruntime::OnInterrupted::Run)
                 .run(async { Ok::<_, ()>(value.to_owned()) });
             assert_eq!(done.await.unwrap().unwrap().value, key);
         }

@@ -100,7 +100,7 @@ impl Bank {
     }
 
     /// The control.
-    #[distributed_lock(key = "boleto:<id>", once = "24h", manager = locks)]
+    #[distributed_lock(key = "boleto:<id>", once = "24h", on_interrupted = "run", manager = locks)]
     async fn pay_without_transaction(
         &self,
         locks: &LockManager,

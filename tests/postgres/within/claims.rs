@@ -184,7 +184,7 @@ everywhere! {
     }
 }
 
-#[distributed_lock(key = "<key>", once = "24h", result_name = "pay", within = tx, manager = locks)]
+#[distributed_lock(key = "<key>", once = "24h", result_name = "pay", within = tx, manager = locks, fingerprint = false)]
 async fn hangs(locks: &LockManager, tx: &mut Tx<'_>, key: &str, sql: &str) -> Result<i64, Failure> {
     tx.book(key).await?;
     tx.run(sql).await?;

@@ -71,7 +71,7 @@ fn downcast(outcome: Result<(), Error>) -> LockError {
     *outcome.unwrap_err().downcast().unwrap()
 }
 
-#[distributed_lock(key = "<key>", once = "24h", result_name = "pay", within = tx, manager = locks)]
+#[distributed_lock(key = "<key>", once = "24h", result_name = "pay", within = tx, manager = locks, fingerprint = false)]
 async fn ends(
     locks: &LockManager,
     tx: &mut Tx<'_>,
@@ -112,7 +112,7 @@ async fn a_rollback_that_sqlx_sends_by_itself_is_reported_with_and_without_once(
     async fn plain(bank: &Bank, tx: &mut PgConnection, succeeds: bool) -> Result<(), Error> {
         moves(bank, tx, succeeds).await
     }
-    #[distributed_lock(key = "<bank.key>", once = "24h", within = tx)]
+    #[distributed_lock(key = "<bank.key>", once = "24h", within = tx, fingerprint = false)]
     async fn once(bank: &Bank, tx: &mut PgConnection, succeeds: bool) -> Result<(), Error> {
         moves(bank, tx, succeeds).await
     }
@@ -132,7 +132,7 @@ async fn a_rollback_that_sqlx_sends_by_itself_is_reported_with_and_without_once(
     }
 }
 
-#[distributed_lock(key = "<bank.key>", once = "24h", within = tx, manager = locks)]
+#[distributed_lock(key = "<bank.key>", once = "24h", within = tx, manager = locks, fingerprint = false)]
 async fn gives_up(
     locks: &LockManager,
     bank: &Bank,
@@ -222,11 +222,11 @@ async fn a_late_claim_of_either_kind_never_replaces_the_result_of_a_waiting_call
         ended?;
         paid
     }
-    #[distributed_lock(key = "<bank.key>", once = "24h", result_name = "pay", within = tx, manager = bank.locks)]
+    #[distributed_lock(key = "<bank.key>", once = "24h", result_name = "pay", within = tx, manager = bank.locks, fingerprint = false)]
     async fn in_callers(bank: &Bank, tx: &mut Tx<'_>) -> Result<i64, Failure> {
         rolls_back(bank, tx).await
     }
-    #[distributed_lock(key = "<bank.key>", once = "24h", result_name = "pay", transaction = tx, pool = bank.db, manager = bank.locks)]
+    #[distributed_lock(key = "<bank.key>", once = "24h", result_name = "pay", transaction = tx, pool = bank.db, manager = bank.locks, fingerprint = false)]
     async fn in_own(bank: &Bank) -> Result<i64, Failure> {
         rolls_back(bank, tx).await
     }
@@ -247,7 +247,7 @@ async fn a_late_claim_of_either_kind_never_replaces_the_result_of_a_waiting_call
 
 #[tokio::test]
 async fn a_late_claim_of_either_kind_outlasts_a_conflict_with_a_holder_without_once() {
-    #[distributed_lock(key = "<bank.key>", once = "24h", result_name = "pay", within = tx, manager = bank.locks)]
+    #[distributed_lock(key = "<bank.key>", once = "24h", result_name = "pay", within = tx, manager = bank.locks, fingerprint = false)]
     async fn in_callers(
         bank: &Bank,
         tx: &mut PgConnection,
@@ -259,7 +259,7 @@ async fn a_late_claim_of_either_kind_outlasts_a_conflict_with_a_holder_without_o
         meeting.wait().await;
         Ok(())
     }
-    #[distributed_lock(key = "<bank.key>", once = "24h", result_name = "pay", transaction = tx, pool = bank.db, manager = bank.locks)]
+    #[distributed_lock(key = "<bank.key>", once = "24h", result_name = "pay", transaction = tx, pool = bank.db, manager = bank.locks, fingerprint = false)]
     async fn in_own(bank: &Bank, meeting: &Barrier) -> Result<i64, Failure> {
         tx.run("ROLLBACK").await?;
         let receipt = tx.book(&bank.key).await?;
@@ -312,7 +312,7 @@ async fn a_late_claim_of_either_kind_outlasts_a_conflict_with_a_holder_without_o
 
 on_each_driver! {
     async fn an_ended_transaction_is_reported_also_if_the_last_statement_times_out(bank: Bank) {
-        #[distributed_lock(key = "<bank.key>", once = "24h", within = tx, manager = bank.locks)]
+        #[distributed_lock(key = "<bank.key>", once = "24h", within = tx, manager = bank.locks, fingerprint = false)]
         async fn ends(bank: &Bank, tx: &mut Tx<'_>, other: &mut Tx<'_>) -> Result<i64, Failure> {
             tx.run("ROLLBACK").await?;
             let receipt = tx.book(&bank.key).await?;
@@ -370,7 +370,7 @@ async fn a_function_without_once_may_keep_or_consume_its_transaction() {
 
 #[tokio::test]
 async fn the_claim_is_written_again_behind_several_errors_of_dropped_statements() {
-    #[distributed_lock(key = "<bank.key>", once = "24h", within = tx, manager = bank.locks)]
+    #[distributed_lock(key = "<bank.key>", once = "24h", within = tx, manager = bank.locks, fingerprint = false)]
     async fn times_out(bank: &Bank, tx: &mut PgConnection, query: &str) -> Result<(), Error> {
         sqlx::raw_sql("ROLLBACK").execute(&mut *tx).await?;
         book(tx, &bank.key).await?;

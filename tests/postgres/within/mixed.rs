@@ -133,16 +133,21 @@ async fn a_template_that_is_used_with_a_plain_lock_too_is_warned_of_once() {
 
 #[tokio::test]
 async fn an_effect_under_within_belongs_to_the_function_around_it() {
-    #[distributed_lock(key = "effect:<key>", once = "24h", within = tx, manager = locks)]
+    #[distributed_lock(key = "effect:<key>", once = "24h", within = tx, manager = locks, allow(effect_of_caller))]
     async fn inner(locks: &LockManager, tx: &mut Tx<'_>, key: &str) -> Result<(), Failure> {
         lockruntime::start_effect();
         Err(Failure::Declined)
     }
     let bank = Bank::new();
-    let outer = bank.locks.lock(&bank.key).once(bank::DAY).run(async {
-        begin!(tx, &bank.db);
-        inner(&bank.locks, &mut tx, &bank.key).await
-    });
+    let outer = bank
+        .locks
+        .lock(&bank.key)
+        .once(bank::DAY)
+        .on_interrupted(lockruntime::OnInterrupted::Run)
+        .run(async {
+            begin!(tx, &bank.db);
+            inner(&bank.locks, &mut tx, &bank.key).await
+        });
     assert!(matches!(outer.await, Ok(Err(Failure::Declined))));
     assert!(bank.locks.interrupted(&bank.key).await.unwrap().is_some());
 }

@@ -48,7 +48,7 @@ async fn roll_back(tx: Tx<'_>) {
 }
 
 /// Books a payment once, and then runs `sql`. It shares its results with the function of the same name that has `transaction`.
-#[distributed_lock(key = "<key>", once = "24h", result_name = "pay", within = tx, manager = locks)]
+#[distributed_lock(key = "<key>", once = "24h", result_name = "pay", within = tx, manager = locks, fingerprint = false)]
 async fn pay(locks: &LockManager, tx: &mut Tx<'_>, key: &str, sql: &str) -> Result<i64, Failure> {
     let receipt = tx.book(key).await?;
     match sql {

@@ -140,7 +140,7 @@ async fn a_skipped_call_gives_or_else_the_error_instead_of_a_panic() {
 
 #[tokio::test]
 async fn a_skipped_call_notices_another_transaction_in_which_its_last_statement_fails() {
-    #[distributed_lock(key = "<bank.key>", once = "24h", mode = "skip", within = tx, manager = bank.locks)]
+    #[distributed_lock(key = "<bank.key>", once = "24h", mode = "skip", within = tx, manager = bank.locks, fingerprint = false)]
     async fn job(bank: &Bank, tx: &mut Tx<'_>, sql: &str) {
         tx.run(sql).await.unwrap();
     }
@@ -297,7 +297,7 @@ async fn a_skipped_call_panics_if_sqlx_would_commit_nothing_on_a_dead_connection
     async fn plain(bank: &Bank, tx: &mut PgConnection) {
         die_and_begin(tx).await;
     }
-    #[distributed_lock(key = "<bank.key>-once", once = "1h", mode = "skip", within = tx, manager = bank.locks)]
+    #[distributed_lock(key = "<bank.key>-once", once = "1h", mode = "skip", within = tx, manager = bank.locks, fingerprint = false)]
     async fn once(bank: &Bank, tx: &mut PgConnection) {
         die_and_begin(tx).await;
     }

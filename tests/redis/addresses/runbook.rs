@@ -28,7 +28,7 @@ async fn debit(locks: &LockManager, bank: &Bank) -> Result<(), LockError> {
     Ok(())
 }
 
-#[distributed_lock(key = "invoice:<id>", once = "1h", manager = locks)]
+#[distributed_lock(key = "invoice:<id>", once = "1h", on_interrupted = "run", manager = locks)]
 async fn pay(locks: &LockManager, bank: &Bank, id: u64) -> Result<(), LockError> {
     assert!(bank.paid.lock().unwrap().insert(id), "a second run");
     timing::pass(timing::short_body()).await;
@@ -225,12 +225,15 @@ async fn a_payment_on_a_master_that_refuses_writes_is_listed_once_its_key_is_fre
     calls::connect(&operator).await;
     let list_marks = async || operator.list_interrupted("*").await.unwrap().keys;
     let request = locks.lock("invoice:7").lease(timing::lease() * 5);
-    let payment = request.once(timing::timeout() * 10).run(async {
-        let raw = server.raw();
-        raw.run::<()>(&["CONFIG", "SET", "min-replicas-to-write", "1"]);
-        assert!(list_marks().await.is_empty());
-        Ok::<_, ()>(())
-    });
+    let payment = request
+        .once(timing::timeout() * 10)
+        .on_interrupted(lockruntime::OnInterrupted::Run)
+        .run(async {
+            let raw = server.raw();
+            raw.run::<()>(&["CONFIG", "SET", "min-replicas-to-write", "1"]);
+            assert!(list_marks().await.is_empty());
+            Ok::<_, ()>(())
+        });
     // It may have lost its lock by now, which leaves the same mark.
     drop(payment.await);
     let is_free = async || operator.list("*").await.unwrap().locks.is_empty();

@@ -192,7 +192,10 @@ async fn many_large_results_at_once_stay_within_the_output_buffer() {
         .unwrap();
     let call = async |number: u32, size: usize| {
         let key = format!("boleto:large-{number}");
-        let once = locks.lock(&key).once(timing::long_lease() * 10);
+        let once = locks
+            .lock(&key)
+            .once(timing::long_lease() * 10)
+            .on_interrupted(lockruntime::OnInterrupted::Run);
         once.run(async { Ok::<_, ()>("x".repeat(size)) })
             .await
             .unwrap()

@@ -20,7 +20,11 @@ async fn only_the_failed_masters_results_are_stored_again_whatever_the_others_do
     let locks = patient(cluster.builder()).build().unwrap();
     let operator = cluster.manager();
     let pay = async |key: &str| {
-        let paid = locks.lock(key).once(DAY).run(async { Ok::<_, ()>(1) });
+        let paid = locks
+            .lock(key)
+            .once(DAY)
+            .on_interrupted(lockruntime::OnInterrupted::Run)
+            .run(async { Ok::<_, ()>(1) });
         paid.await.unwrap().unwrap();
     };
 

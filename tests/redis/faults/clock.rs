@@ -369,10 +369,20 @@ async fn a_result_is_stored_and_min_hold_is_kept_wherever_the_clock_goes_back() 
             moment.in_next_request();
             Ok::<_, ()>(1)
         };
-        lock().once(JUMP / 2).run(pay).await.unwrap().unwrap();
+        lock()
+            .once(JUMP / 2)
+            .on_interrupted(lockruntime::OnInterrupted::Run)
+            .run(pay)
+            .await
+            .unwrap()
+            .unwrap();
         let has_jumped = moment.passed().await;
         assert!(moment.stored_token().is_some(), "{}", moment.key);
-        let again = lock().once(JUMP / 2).run(async { Ok::<_, ()>(2) }).await;
+        let again = lock()
+            .once(JUMP / 2)
+            .on_interrupted(lockruntime::OnInterrupted::Run)
+            .run(async { Ok::<_, ()>(2) })
+            .await;
         assert_eq!(again.unwrap().unwrap().value, 1, "{}", moment.key);
         has_jumped
     })
@@ -384,7 +394,12 @@ async fn an_attempt_leaves_its_mark_wherever_the_clock_goes_back() {
     let server = server_with_own_clock();
     let locks = patient_manager(&server).await;
     at_each_moment(&server, async |moment| {
-        let once = || locks.lock(&moment.key).once(JUMP / 2);
+        let once = || {
+            locks
+                .lock(&moment.key)
+                .once(JUMP / 2)
+                .on_interrupted(lockruntime::OnInterrupted::Run)
+        };
         let (begin, begun) = tokio::sync::oneshot::channel();
         let stuck = async {
             begin.send(()).unwrap();

@@ -396,6 +396,7 @@ async fn a_result_is_fetched_once_for_all() {
                 .lock(key)
                 .lease(timing::long_lease())
                 .once(day)
+                .on_interrupted(lockruntime::OnInterrupted::Run)
                 .run(async { Ok::<_, String>(7) });
             once.await.unwrap().unwrap()
         });

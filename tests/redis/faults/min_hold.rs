@@ -53,7 +53,11 @@ async fn a_result_is_stored_again_on_a_server_that_takes_over() {
     let (old, new) = (RedisServer::start(), RedisServer::start());
     let proxy = Proxy::before(&old.address());
     let manager = old.manager_at(&proxy.address());
-    let request = manager.lock(KEY).min_hold(HOUR).once(HOUR);
+    let request = manager
+        .lock(KEY)
+        .min_hold(HOUR)
+        .once(HOUR)
+        .on_interrupted(lockruntime::OnInterrupted::Run);
     request
         .run(async { Ok::<_, ()>(1) })
         .await
@@ -68,7 +72,11 @@ async fn a_result_is_stored_again_on_a_server_that_takes_over() {
         raw.run::<bool>(&["EXISTS", &result])
     });
     let other = new.manager();
-    let again = other.lock(KEY).once(HOUR).run(async { Ok::<_, ()>(2) });
+    let again = other
+        .lock(KEY)
+        .once(HOUR)
+        .on_interrupted(lockruntime::OnInterrupted::Run)
+        .run(async { Ok::<_, ()>(2) });
     assert_eq!(again.await.unwrap().unwrap().value, 1);
 }
 

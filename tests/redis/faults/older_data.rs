@@ -34,7 +34,11 @@ fn result_of(key: &str) -> String {
 }
 
 async fn pay(locks: &LockManager, key: &str) {
-    let paid = locks.lock(key).once(DAY).run(async { Ok::<_, ()>(1) });
+    let paid = locks
+        .lock(key)
+        .once(DAY)
+        .on_interrupted(lockruntime::OnInterrupted::Run)
+        .run(async { Ok::<_, ()>(1) });
     paid.await.unwrap().unwrap();
 }
 
@@ -182,7 +186,11 @@ async fn a_repeated_release_of_a_waiter_keeps_its_mark() {
                 std::future::pending::<Result<(), ()>>().await
             };
             let lock = locks.lock(KEY).max_hold(timing::lease());
-            lock.once(DAY).run(function).await.unwrap_err();
+            lock.once(DAY)
+                .on_interrupted(lockruntime::OnInterrupted::Run)
+                .run(function)
+                .await
+                .unwrap_err();
         }
     });
     until_queued(&raw, ID, 1);
@@ -285,7 +293,14 @@ async fn a_refused_large_result_is_repeated_after_a_longer_pause() {
     let mut server = server_that_needs_a_replica();
     let locks = manager(&server, &server.address());
     let large = async { Ok::<_, ()>("x".repeat(200_000)) };
-    locks.lock(KEY).once(DAY).run(large).await.unwrap().unwrap();
+    locks
+        .lock(KEY)
+        .once(DAY)
+        .on_interrupted(lockruntime::OnInterrupted::Run)
+        .run(large)
+        .await
+        .unwrap()
+        .unwrap();
     restart(&mut server);
     let monitor = server.monitor();
     let start = monitor.mark();

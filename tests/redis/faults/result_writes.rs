@@ -13,6 +13,7 @@ const KEY: &str = "boleto:1";
 #[distributed_lock(
     key = "boleto:1",
     once = "24h",
+    on_interrupted = "run",
     fingerprint = "<amount>",
     wait = "1h",
     max_hold = "1h",
@@ -57,13 +58,16 @@ async fn pay_with_fault(server: &RedisServer, release: Release, fault: &[&str]) 
     if release == Release::General {
         lock = lock.min_hold(timing::long_lease());
     }
-    let paid = lock.once(DAY).run(async {
-        if release == Release::Late {
-            server.raw().run::<()>(&["DEL", &wire::record(KEY)]);
-        }
-        server.raw().run::<()>(fault);
-        Ok::<_, ()>(1)
-    });
+    let paid = lock
+        .once(DAY)
+        .on_interrupted(lockruntime::OnInterrupted::Run)
+        .run(async {
+            if release == Release::Late {
+                server.raw().run::<()>(&["DEL", &wire::record(KEY)]);
+            }
+            server.raw().run::<()>(fault);
+            Ok::<_, ()>(1)
+        });
     assert_eq!(paid.await.unwrap().unwrap().value, 1, "{release:?}");
     locks
 }

@@ -23,17 +23,21 @@ async fn a_long_queue_gets_its_result_in_several_scripts() {
     let server = RedisServer::start();
     let [manager, other] = [(); 2].map(|()| LockManager::from_url(&server.url()).unwrap());
     let (raw, begun) = (server.raw(), Arc::new(Notify::new()));
-    let first = manager.lock("boleto:long").once(DAY).run(async {
-        begun.notify_one();
-        let queue = wire::queue("boleto:long");
-        timing::until("all wait", timing::timeout(), || {
-            raw.run::<u64>(&["ZCARD", &queue]) == WAITERS
-        })
-        .await;
-        raw.run::<()>(&["CONFIG", "SET", "slowlog-max-len", "100000"]);
-        raw.run::<()>(&["CONFIG", "SET", "slowlog-log-slower-than", "0"]);
-        Ok::<_, ()>(1)
-    });
+    let first = manager
+        .lock("boleto:long")
+        .once(DAY)
+        .on_interrupted(OnInterrupted::Run)
+        .run(async {
+            begun.notify_one();
+            let queue = wire::queue("boleto:long");
+            timing::until("all wait", timing::timeout(), || {
+                raw.run::<u64>(&["ZCARD", &queue]) == WAITERS
+            })
+            .await;
+            raw.run::<()>(&["CONFIG", "SET", "slowlog-max-len", "100000"]);
+            raw.run::<()>(&["CONFIG", "SET", "slowlog-log-slower-than", "0"]);
+            Ok::<_, ()>(1)
+        });
     let waiters = async {
         begun.notified().await;
         let mut calls = JoinSet::new();
@@ -43,6 +47,7 @@ async fn a_long_queue_gets_its_result_in_several_scripts() {
                 other
                     .lock("boleto:long")
                     .once(DAY)
+                    .on_interrupted(OnInterrupted::Run)
                     .run(async { Ok::<_, ()>(2) })
                     .await
             });
@@ -75,14 +80,22 @@ async fn a_result_that_may_not_be_stored_is_stored_when_the_right_is_back() {
         raw.run::<()>(&["ACL", "SETUSER", "default", "-evalsha", "-eval"]);
         Ok::<_, ()>(1)
     };
-    let paid = manager.lock("boleto:refused").once(DAY).run(function).await;
+    let paid = manager
+        .lock("boleto:refused")
+        .once(DAY)
+        .on_interrupted(OnInterrupted::Run)
+        .run(function)
+        .await;
     assert_eq!(paid.unwrap().unwrap().value, 1);
     timing::pass(timing::lease() * 3).await;
     raw.run::<()>(&["ACL", "SETUSER", "default", "+evalsha", "+eval"]);
     // it returns when the manager has nothing left to send
     timing::soon("the release is confirmed", manager.shutdown(DAY)).await;
     let other = server.manager();
-    let again = other.lock("boleto:refused").once(DAY);
+    let again = other
+        .lock("boleto:refused")
+        .once(DAY)
+        .on_interrupted(OnInterrupted::Run);
     let again = again.run(async { Ok::<_, ()>(2) }).await;
     assert_eq!(again.unwrap().unwrap().value, 1);
 }
@@ -98,13 +111,19 @@ async fn a_value_that_ends_each_connection_is_left_out() {
         let arguments = request.arguments();
         arguments.iter().any(|argument| argument.len() > 50_000)
     });
-    let first = manager.lock("boleto:large").once(DAY);
+    let first = manager
+        .lock("boleto:large")
+        .once(DAY)
+        .on_interrupted(OnInterrupted::Run);
     let first = first.run(async { Ok::<_, ()>(large.clone()) }).await;
     assert_eq!(first.unwrap().unwrap().value, large);
     // it returns when the manager has nothing left to send
     timing::soon("the release is confirmed", manager.shutdown(DAY)).await;
     let other = server.manager();
-    let again = other.lock("boleto:large").once(DAY);
+    let again = other
+        .lock("boleto:large")
+        .once(DAY)
+        .on_interrupted(OnInterrupted::Run);
     let again = again.run(async { Ok::<_, ()>(String::new()) }).await;
     assert!(
         matches!(again, Err(LockError::NoResult { .. })),
@@ -163,7 +182,10 @@ async fn a_backend_without_marks_keeps_once_and_cannot_refuse() {
         .backend(WithoutMarks(MemoryBackend::new()))
         .build()
         .unwrap();
-    let request = manager.lock("boleto:42").once(DAY);
+    let request = manager
+        .lock("boleto:42")
+        .once(DAY)
+        .on_interrupted(OnInterrupted::Run);
     let refusing = request.clone().on_interrupted(OnInterrupted::Refuse);
     let refused = refusing.run(async { Ok::<_, ()>(0) }).await;
     assert!(

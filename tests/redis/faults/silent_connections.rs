@@ -110,12 +110,19 @@ async fn a_request_that_arrives_after_a_shutdown_leaves_no_mark() {
     let monitor = server.monitor();
     let paths = TwoPaths::to(&server).await;
     let pay = async |locks: &LockManager| {
-        let once = locks.lock("boleto:deployed").once(timing::long_lease());
+        let once = locks
+            .lock("boleto:deployed")
+            .once(timing::long_lease())
+            .on_interrupted(OnInterrupted::Run);
         let once = once.on_interrupted(OnInterrupted::Refuse);
         once.run(async { Ok::<_, ()>(()) }).await
     };
     // A call without a result loads the scripts, so that the delayed request can run.
-    let warm_up = paths.locks.lock("boleto:warm").once(timing::long_lease());
+    let warm_up = paths
+        .locks
+        .lock("boleto:warm")
+        .once(timing::long_lease())
+        .on_interrupted(OnInterrupted::Run);
     let failed = warm_up.run(async { Err::<(), _>(()) }).await;
     assert!(failed.unwrap().is_err());
 
@@ -141,7 +148,10 @@ async fn a_shutdown_stores_a_result_although_a_spare_hangs() {
     let proxy = Proxy::before(&server.address());
     let builder = patient(manager_builder(&server.url_at(&proxy.address())));
     let locks = builder.build().unwrap();
-    let once = locks.lock("boleto:last").once(timing::long_lease());
+    let once = locks
+        .lock("boleto:last")
+        .once(timing::long_lease())
+        .on_interrupted(OnInterrupted::Run);
     let mut first_spare = None;
     let pay = async {
         proxy.forget(None);
@@ -154,7 +164,10 @@ async fn a_shutdown_stores_a_result_although_a_spare_hangs() {
     proxy.refuse();
 
     let other = server.manager();
-    let retry = other.lock("boleto:last").once(timing::long_lease());
+    let retry = other
+        .lock("boleto:last")
+        .once(timing::long_lease())
+        .on_interrupted(OnInterrupted::Run);
     let done = retry.run(async { Ok::<_, ()>(2) }).await;
     assert_eq!(done.unwrap().unwrap().value, 1);
 }
@@ -183,7 +196,10 @@ async fn time_behind(
 async fn calls_behind_a_large_result_leave_it_time_for_a_slow_network() {
     let server = RedisServer::start();
     let pay = async |locks: &LockManager, is_replay| {
-        let once = locks.lock("boleto:large").once(timing::long_lease() * 2);
+        let once = locks
+            .lock("boleto:large")
+            .once(timing::long_lease() * 2)
+            .on_interrupted(OnInterrupted::Run);
         let done = once.run(async { Ok::<_, ()>("x".repeat(250_000)) }).await;
         assert_eq!(done.unwrap().unwrap().replayed, is_replay);
     };

@@ -39,7 +39,10 @@ async fn call(
     if !has_once {
         return locks.lock(key).run(work).await;
     }
-    let once = locks.lock(key).once(timing::long_lease());
+    let once = locks
+        .lock(key)
+        .once(timing::long_lease())
+        .on_interrupted(lockruntime::OnInterrupted::Run);
     once.run(work.map(Ok::<(), ()>)).await.map(drop)
 }
 

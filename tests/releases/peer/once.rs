@@ -38,18 +38,28 @@ pub(crate) fn charge(amount: u64) -> Receipt {
     }
 }
 
-#[distributed_lock(key = "order:<id>", once = "24h", fingerprint = "<amount>")]
+#[distributed_lock(
+    key = "order:<id>",
+    once = "24h",
+    on_interrupted = "run",
+    fingerprint = "<amount>"
+)]
 async fn function(id: &str, amount: u64) -> Result<Receipt, LockError> {
     Ok(charge(amount))
 }
 
-#[distributed_lock(key = "order:<id>", once = "24h", mode = "skip")]
+#[distributed_lock(
+    key = "order:<id>",
+    once = "24h",
+    on_interrupted = "run",
+    mode = "skip"
+)]
 async fn job(id: &str) {
     charge(0);
 }
 
 /// JSON has one `null` for `None` and `Some(())`.
-#[distributed_lock(key = "order:<id>", once = "24h")]
+#[distributed_lock(key = "order:<id>", once = "24h", on_interrupted = "run")]
 async fn ambiguous(id: &str) -> Result<Option<()>, LockError> {
     charge(0);
     Ok(Some(()))
@@ -65,7 +75,12 @@ async fn transaction(db: &sqlx::PgPool, id: &str, amount: u64) -> Result<Receipt
 struct Payment;
 
 impl Payment {
-    #[distributed_lock(key = "order:<id>", once = "24h", fingerprint = "<amount>")]
+    #[distributed_lock(
+        key = "order:<id>",
+        once = "24h",
+        on_interrupted = "run",
+        fingerprint = "<amount>"
+    )]
     async fn execute(&self, id: &str, amount: u64) -> Result<Receipt, LockError> {
         Ok(charge(amount))
     }
@@ -84,7 +99,10 @@ pub(crate) async fn pay(manager: &LockManager, api: &str, id: &str, amount: &str
         "ambiguous" => ambiguous(id).await.map(|_| None),
         "guard" => {
             let key = format!("order:{id}");
-            let once = manager.lock(&key).once(DAY);
+            let once = manager
+                .lock(&key)
+                .once(DAY)
+                .on_interrupted(lockruntime::OnInterrupted::Run);
             let charge = async { Ok::<_, LockError>(charge(number)) };
             let done = once.fingerprint(amount).run(charge).await;
             done.and_then(|done| Ok(Some(done?.value)))

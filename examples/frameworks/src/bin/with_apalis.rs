@@ -163,6 +163,8 @@ async fn handle_in_turn(message: Message) -> Result<(), Failure> {
 #[distributed_lock(
     key = "orders:<message.id>",
     once = "7d",
+    on_interrupted = "run",
+    fingerprint = message.body,
     wait = "3s",
     max_hold = "10s"
 )]

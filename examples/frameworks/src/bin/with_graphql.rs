@@ -178,6 +178,8 @@ async fn add_member(team: &str, name: &str) -> Result<(), Failure> {
 #[distributed_lock(
     key = "invite:<caller.tenant>:<caller.user>:<name>",
     once = "24h",
+    on_interrupted = "run",
+    fingerprint = false,
     wait = "5s",
     max_hold = "14s"
 )]

@@ -48,7 +48,10 @@ impl Instance {
         };
         match self {
             Self::Ours(locks) if once => {
-                let request = locks.lock(&key).once(Duration::from_secs(86_400));
+                let request = locks
+                    .lock(&key)
+                    .once(Duration::from_secs(86_400))
+                    .on_interrupted(lockruntime::OnInterrupted::Run);
                 request.run(work).await.is_ok()
             }
             Self::Ours(locks) => annotated(&locks, &key, work).await.is_ok(),

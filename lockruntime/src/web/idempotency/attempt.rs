@@ -156,7 +156,8 @@ impl Attempt {
         }
         let once = lock.once(self.settings.keep).in_middleware();
         // the recording has limited the body
-        once.largest_value(usize::MAX)
+        let once = once.largest_value(usize::MAX);
+        once.on_interrupted(crate::OnInterrupted::Run)
     }
 
     /// Waits for the request that holds the key. `None` if that stores nothing in time, or if the

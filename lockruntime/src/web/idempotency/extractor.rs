@@ -34,7 +34,7 @@ use super::{HEADER, key};
 /// #[derive(Clone)]
 /// struct User(u64);
 ///
-/// #[distributed_lock(key = "payment:<user>:<key>", once = "24h", fingerprint = cents)]
+/// #[distributed_lock(key = "payment:<user>:<key>", once = "24h", on_interrupted = "run", fingerprint = cents)]
 /// async fn pay(
 ///     Extension(User(user)): Extension<User>,
 ///     key: IdempotencyKey,
@@ -105,6 +105,7 @@ impl FromStr for IdempotencyKey {
 ///     key = "payment:<user>:<key>",
 ///     when = key.is_some(),
 ///     once = "24h",
+///     on_interrupted = "run",
 ///     fingerprint = cents
 /// )]
 /// async fn pay(user: u64, key: OptionalIdempotencyKey, cents: u32) -> Result<String, LockError> {

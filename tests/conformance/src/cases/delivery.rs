@@ -67,6 +67,7 @@ pub async fn a_lock_is_renewed_while_its_result_is_on_the_way(scene: Scene) {
         };
         request
             .once(DAY)
+            .on_interrupted(lockruntime::OnInterrupted::Run)
             .run(receipt("first"))
             .await
             .unwrap()
@@ -75,7 +76,11 @@ pub async fn a_lock_is_renewed_while_its_result_is_on_the_way(scene: Scene) {
             manager.shutdown(timing::TICK).await;
         }
         let manager = (how != "dropped-manager").then_some(manager);
-        let duplicate = other.lock(&key).once(DAY).run(receipt("second"));
+        let duplicate = other
+            .lock(&key)
+            .once(DAY)
+            .on_interrupted(lockruntime::OnInterrupted::Run)
+            .run(receipt("second"));
         let opens = async {
             timing::pass(timing::lease() * 2).await;
             obstacles.lock().unwrap().refuses = None;
@@ -98,8 +103,20 @@ pub async fn a_lock_is_renewed_while_its_result_is_on_the_way(scene: Scene) {
 /// The lease ends, and the storage gives the lock to whoever asks.
 pub async fn a_call_never_overtakes_a_result_of_its_own_manager(scene: Scene) {
     let (manager, obstacles) = scene.obstructed(Some((0, Timeout)));
-    let (request, begun) = (|| manager.lock(&scene.key).once(DAY), Notify::new());
-    let first = manager.lock(&scene.key).lease(timing::lease()).once(DAY);
+    let (request, begun) = (
+        || {
+            manager
+                .lock(&scene.key)
+                .once(DAY)
+                .on_interrupted(lockruntime::OnInterrupted::Run)
+        },
+        Notify::new(),
+    );
+    let first = manager
+        .lock(&scene.key)
+        .lease(timing::lease())
+        .once(DAY)
+        .on_interrupted(lockruntime::OnInterrupted::Run);
     let first = first.run(async {
         begun.notify_one();
         scene.until_waiting(2).await;
@@ -136,10 +153,19 @@ pub async fn a_success_is_stored_without_a_value_that_the_storage_refuses(scene:
     let case = async |kind| {
         let (key, large) = (format!("{}-{kind:?}", scene.key), "x".repeat(20_000));
         let (manager, obstacles) = scene.obstructed(Some((10_000, kind)));
-        let first = manager.lock(&key).lease(timing::lease()).once(DAY);
+        let first = manager
+            .lock(&key)
+            .lease(timing::lease())
+            .once(DAY)
+            .on_interrupted(lockruntime::OnInterrupted::Run);
         let first = first.run(receipt(&large)).await;
         assert_eq!(first.unwrap().unwrap().value, large);
-        let again = other.lock(&key).once(DAY).run(receipt("second")).await;
+        let again = other
+            .lock(&key)
+            .once(DAY)
+            .on_interrupted(lockruntime::OnInterrupted::Run)
+            .run(receipt("second"))
+            .await;
         let is_refused = matches!(again, Err(LockError::NoResult { .. }));
         assert!(is_refused, "{kind:?}: {again:?}");
         drop(manager);
@@ -156,10 +182,14 @@ pub async fn large_results_take_turns(scene: Scene) {
     let keys = Vec::from_iter((0..12).map(|id| format!("{}-{id}", scene.key)));
     let (large, together) = ("x".repeat(100_000), Barrier::new(keys.len()));
     let calls = keys.iter().map(|key| {
-        manager.lock(key).once(DAY).run(async {
-            together.wait().await;
-            receipt(&large).await
-        })
+        manager
+            .lock(key)
+            .once(DAY)
+            .on_interrupted(lockruntime::OnInterrupted::Run)
+            .run(async {
+                together.wait().await;
+                receipt(&large).await
+            })
     });
     for paid in timing::soon("all calls end", join_all(calls)).await {
         paid.unwrap().unwrap();

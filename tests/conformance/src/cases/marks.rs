@@ -22,6 +22,7 @@ impl Scene {
         let asks = manager
             .lock(&self.key)
             .once(DAY)
+            .on_interrupted(OnInterrupted::Run)
             .run(async { Err::<(), _>(told()) });
         asks.await.unwrap().unwrap_err()
     }
@@ -46,6 +47,7 @@ impl Scene {
             manager
                 .lock(&key)
                 .once(keep)
+                .on_interrupted(OnInterrupted::Run)
                 .run::<(), (), _>(function)
                 .await
                 .map(drop)
@@ -90,7 +92,8 @@ pub async fn every_interruption_leaves_a_mark(scene: Scene) {
     let capped = manager
         .lock(&scene.key)
         .max_hold(timing::lease() / 2)
-        .once(DAY);
+        .once(DAY)
+        .on_interrupted(OnInterrupted::Run);
     let capped = capped.run(std::future::pending::<Result<(), ()>>()).await;
     assert!(matches!(capped, Err(LockError::HoldCapReached { .. })));
     scene.assert_marked(&other, "max_hold").await;
@@ -100,7 +103,12 @@ pub async fn every_interruption_leaves_a_mark(scene: Scene) {
         .lock(&inner)
         .max_hold(timing::lease() / 2)
         .run(std::future::pending::<()>());
-    let outer = manager.lock(&scene.key).once(DAY).run(inner).await;
+    let outer = manager
+        .lock(&scene.key)
+        .once(DAY)
+        .on_interrupted(OnInterrupted::Run)
+        .run(inner)
+        .await;
     assert!(matches!(outer, Ok(Err(LockError::HoldCapReached { .. }))));
     scene
         .assert_marked(&other, "the error of an inner function that was stopped")
@@ -133,7 +141,11 @@ pub async fn refuse_runs_nothing_until_the_mark_is_gone(scene: Scene) {
     let (call, panics) = scene.attempt(&manager, DAY).await;
     let refusing = async |manager: &LockManager| {
         // a refusal does no work, so it doesn't keep the key
-        let request = manager.lock(&scene.key).min_hold(DAY / 2).once(DAY);
+        let request = manager
+            .lock(&scene.key)
+            .min_hold(DAY / 2)
+            .once(DAY)
+            .on_interrupted(OnInterrupted::Run);
         let function = async { Ok::<_, ()>(told()) };
         request
             .on_interrupted(OnInterrupted::Refuse)
@@ -158,6 +170,7 @@ pub async fn refuse_runs_nothing_until_the_mark_is_gone(scene: Scene) {
     let checked = other
         .lock(&scene.key)
         .once(DAY)
+        .on_interrupted(OnInterrupted::Run)
         .run(async { Ok::<_, ()>(told()) })
         .await;
     assert!(checked.unwrap().unwrap().value);
@@ -180,7 +193,13 @@ pub async fn a_call_that_never_began_leaves_no_mark(scene: Scene) {
         };
         let begun = std::sync::OnceLock::new();
         let function = async { Ok::<_, ()>(*begun.get_or_init(|| 1)) };
-        let mut call = Box::pin(manager.lock(&scene.key).once(DAY).run(function));
+        let mut call = Box::pin(
+            manager
+                .lock(&scene.key)
+                .once(DAY)
+                .on_interrupted(OnInterrupted::Run)
+                .run(function),
+        );
         let returned = futures_util::poll!(&mut call).is_ready();
         if begun.get().is_some() {
             // the watchdog's thread was faster than this one
@@ -210,7 +229,12 @@ pub async fn an_error_that_arrives_late_still_removes_its_mark(scene: Scene) {
         connection.cut();
         Err::<(), _>("no")
     };
-    let failed = fragile.lock(&scene.key).once(DAY).run(function).await;
+    let failed = fragile
+        .lock(&scene.key)
+        .once(DAY)
+        .on_interrupted(OnInterrupted::Run)
+        .run(function)
+        .await;
     assert_eq!(failed.unwrap(), Err("no"));
     assert!(
         timing::soon("the lease ends", scene.is_told(&manager)).await,
@@ -241,6 +265,7 @@ pub async fn a_mark_can_be_forgotten_during_min_hold(scene: Scene) {
         .max_hold(timing::lease() / 2);
     let capped = request
         .once(DAY)
+        .on_interrupted(OnInterrupted::Run)
         .run(std::future::pending::<Result<(), ()>>())
         .await;
     assert!(matches!(capped, Err(LockError::HoldCapReached { .. })));

@@ -28,7 +28,12 @@ fn done(value: usize, replayed: bool) -> Done<usize> {
 
 impl Scene {
     async fn once(&self, manager: &LockManager, runs: &AtomicUsize) -> Paid {
-        manager.lock(&self.key).once(DAY).run(pay(runs)).await
+        manager
+            .lock(&self.key)
+            .once(DAY)
+            .on_interrupted(lockruntime::OnInterrupted::Run)
+            .run(pay(runs))
+            .await
     }
 
     /// Deletes the result, so that nothing is left.
@@ -42,7 +47,12 @@ impl Scene {
 /// Later calls return the first value, in every manager. An error, a cancelled call and a panic store nothing.
 pub async fn later_calls_get_the_value(scene: Scene) {
     let (manager, other, runs) = (scene.manager(), scene.manager(), AtomicUsize::new(0));
-    let lock = || manager.lock(&scene.key).once(DAY);
+    let lock = || {
+        manager
+            .lock(&scene.key)
+            .once(DAY)
+            .on_interrupted(lockruntime::OnInterrupted::Run)
+    };
     let failed = lock().run(async { Err::<usize, _>("no") }).await;
     assert_eq!(failed.unwrap(), Err("no"));
     let begun = Notify::new();
@@ -88,7 +98,13 @@ pub async fn waiting_calls_get_the_value(scene: Scene) {
                 finish.notified().await;
                 Ok::<_, String>(0)
             };
-            manager.lock(&key).once(DAY).run(function).await.unwrap()
+            manager
+                .lock(&key)
+                .once(DAY)
+                .on_interrupted(lockruntime::OnInterrupted::Run)
+                .run(function)
+                .await
+                .unwrap()
         })
     };
     scene
@@ -103,7 +119,12 @@ pub async fn waiting_calls_get_the_value(scene: Scene) {
                 log.note(waiting.to_string());
                 return guard.release().await.unwrap();
             }
-            let paid = manager.lock(&key).once(DAY).run(pay(&runs)).await;
+            let paid = manager
+                .lock(&key)
+                .once(DAY)
+                .on_interrupted(lockruntime::OnInterrupted::Run)
+                .run(pay(&runs))
+                .await;
             assert_eq!(paid.unwrap(), Ok(done(0, true)), "{waiting}");
         });
         scene.until_waiting(waiting + 1).await;
@@ -126,7 +147,12 @@ pub async fn a_result_is_stored_after_an_outage(scene: Scene) {
         connection.cut();
         Ok::<_, String>(7)
     };
-    let paid = fragile.lock(&scene.key).once(DAY).run(function).await;
+    let paid = fragile
+        .lock(&scene.key)
+        .once(DAY)
+        .on_interrupted(lockruntime::OnInterrupted::Run)
+        .run(function)
+        .await;
     assert_eq!(paid.unwrap(), Ok(done(7, false)));
     scene
         .until("the lease is over", |snapshot| snapshot.held.is_none())
@@ -153,7 +179,13 @@ pub async fn a_result_is_stored_after_an_outage(scene: Scene) {
 pub async fn results_expire(scene: Scene) {
     let (manager, runs) = (scene.manager(), AtomicUsize::new(0));
     let keep = timing::millis(100);
-    let pay = || manager.lock(&scene.key).once(keep).run(pay(&runs));
+    let pay = || {
+        manager
+            .lock(&scene.key)
+            .once(keep)
+            .on_interrupted(lockruntime::OnInterrupted::Run)
+            .run(pay(&runs))
+    };
     assert_eq!(pay().await.unwrap(), Ok(done(1, false)));
     let again = async {
         loop {
@@ -172,7 +204,12 @@ pub async fn results_expire(scene: Scene) {
 /// Another fingerprint is another request. A value that can't be returned is an error, and never a second run.
 pub async fn a_result_that_does_not_fit_is_an_error_and_no_second_run(scene: Scene) {
     let (manager, runs) = (scene.manager(), AtomicUsize::new(0));
-    let lock = || manager.lock(&scene.key).once(DAY);
+    let lock = || {
+        manager
+            .lock(&scene.key)
+            .once(DAY)
+            .on_interrupted(lockruntime::OnInterrupted::Run)
+    };
     let paid = lock().fingerprint("100:ACME").run(pay(&runs)).await;
     assert_eq!(paid.unwrap(), Ok(done(1, false)));
     let same = lock().fingerprint("100:ACME").run(pay(&runs)).await;
@@ -216,7 +253,11 @@ pub async fn once_needs_a_lock_of_its_own(scene: Scene) {
         ]);
     }
     for request in requests {
-        let refused = request.once(DAY).run(pay(&runs)).await;
+        let refused = request
+            .once(DAY)
+            .on_interrupted(lockruntime::OnInterrupted::Run)
+            .run(pay(&runs))
+            .await;
         assert!(
             matches!(refused, Err(LockError::InvalidKey { .. })),
             "{refused:?}"
@@ -234,6 +275,7 @@ pub async fn once_needs_a_lock_of_its_own(scene: Scene) {
     let none = manager
         .lock(&scene.key)
         .once(Duration::ZERO)
+        .on_interrupted(lockruntime::OnInterrupted::Run)
         .run(pay(&runs))
         .await;
     assert!(
@@ -244,7 +286,7 @@ pub async fn once_needs_a_lock_of_its_own(scene: Scene) {
     scene.end(0).await;
 }
 
-#[distributed_lock(key = "boleto:<id>", once = "24h", fingerprint = "<amount>", manager = locks)]
+#[distributed_lock(key = "boleto:<id>", once = "24h", on_interrupted = "run", fingerprint = "<amount>", manager = locks)]
 async fn attributed(
     locks: &LockManager,
     id: &str,
@@ -254,13 +296,13 @@ async fn attributed(
     Ok((amount, runs.fetch_add(1, Ordering::SeqCst) + 1))
 }
 
-#[distributed_lock(key = "boleto:<id>", once = "24h", mode = "skip", manager = locks)]
+#[distributed_lock(key = "boleto:<id>", once = "24h", on_interrupted = "run", mode = "skip", manager = locks)]
 async fn job(locks: &LockManager, id: &str, fails: bool, runs: &AtomicUsize) {
     runs.fetch_add(1, Ordering::SeqCst);
     assert!(!fails, "the job fails");
 }
 
-#[distributed_lock(key = "boleto:<id>", once = "24h", manager = locks)]
+#[distributed_lock(key = "boleto:<id>", once = "24h", on_interrupted = "run", manager = locks)]
 async fn cancel(locks: &LockManager, id: &str, runs: &AtomicUsize) -> Result<(), LockError> {
     runs.fetch_add(1, Ordering::SeqCst);
     Ok(())
@@ -310,7 +352,12 @@ pub async fn waiting_calls_get_a_value_that_has_expired(scene: Scene) {
             timing::pass(keep * 2).await;
             pay(&runs).await
         };
-        let paid = manager.lock(&scene.key).once(keep).run(function).await;
+        let paid = manager
+            .lock(&scene.key)
+            .once(keep)
+            .on_interrupted(lockruntime::OnInterrupted::Run)
+            .run(function)
+            .await;
         paid.unwrap().unwrap().value
     };
     let calls = futures_util::future::join_all(managers.iter().cycle().take(4).map(call));
@@ -330,7 +377,10 @@ pub async fn a_function_with_once_outlasts_a_stall_of_half_its_lease(scene: Scen
             stall.outlast().await;
             Ok::<(), ()>(())
         };
-        let request = manager.lock(stall.key()).once(timing::lease());
+        let request = manager
+            .lock(stall.key())
+            .once(timing::lease())
+            .on_interrupted(lockruntime::OnInterrupted::Run);
         let done = request.run(payment).await?.unwrap();
         assert!(!done.replayed, "{:?}", stall.way);
         Ok(())

@@ -23,10 +23,14 @@ async fn never_asked() -> Answer {
 impl Scene {
     /// Makes an attempt whose bank doesn't answer.
     async fn time_out(&self, manager: &LockManager, ttl: Duration) {
-        let attempt = manager.lock(&self.key).once(ttl).run(async {
-            start_effect();
-            Err::<u32, _>("no answer")
-        });
+        let attempt = manager
+            .lock(&self.key)
+            .once(ttl)
+            .on_interrupted(OnInterrupted::Run)
+            .run(async {
+                start_effect();
+                Err::<u32, _>("no answer")
+            });
         assert_eq!(attempt.await.unwrap(), Err("no answer"));
     }
 
@@ -59,7 +63,10 @@ pub async fn an_error_after_an_effect_refuses_the_duplicates_in_the_queue(scene:
     let (manager, other) = (scene.manager(), scene.manager());
     let charges = AtomicU32::new(0);
     let pay = async |manager: &LockManager| {
-        let once = manager.lock(&scene.key).once(DAY);
+        let once = manager
+            .lock(&scene.key)
+            .once(DAY)
+            .on_interrupted(OnInterrupted::Run);
         let call = once.on_interrupted(OnInterrupted::Refuse).run(async {
             start_effect();
             if charges.fetch_add(1, SeqCst) == 0 {
@@ -78,10 +85,14 @@ pub async fn an_error_after_an_effect_refuses_the_duplicates_in_the_queue(scene:
 pub async fn a_declined_effect_removes_only_its_own_mark(scene: Scene) {
     let manager = scene.manager();
     let decline = async || {
-        let attempt = manager.lock(&scene.key).once(DAY).run(async {
-            start_effect().did_not_happen();
-            Err::<u32, _>("declined")
-        });
+        let attempt = manager
+            .lock(&scene.key)
+            .once(DAY)
+            .on_interrupted(OnInterrupted::Run)
+            .run(async {
+                start_effect().did_not_happen();
+                Err::<u32, _>("declined")
+            });
         attempt.await.unwrap().unwrap_err();
     };
     decline().await;
@@ -189,10 +200,14 @@ pub async fn no_answer_replaces_a_late_result_that_arrives_during_the_question(s
     for answer in [Resolution::NotDone, Resolution::Done(7)] {
         scene.time_out(&manager, DAY).await;
         let (paused, connection) = scene.fragile();
-        let pays = paused.lock(&scene.key).once(DAY).run(async {
-            connection.cut();
-            Ok::<u32, ()>(5)
-        });
+        let pays = paused
+            .lock(&scene.key)
+            .once(DAY)
+            .on_interrupted(OnInterrupted::Run)
+            .run(async {
+                connection.cut();
+                Ok::<u32, ()>(5)
+            });
         pays.await.unwrap().unwrap();
         scene.until_unused(&scene.key).await;
         let ask = async {

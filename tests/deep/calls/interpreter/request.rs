@@ -21,7 +21,7 @@ pub(super) async fn run(
 ) -> Returned {
     let request = build_request(locks, index, lock);
     if let Some(ttl) = lock.once {
-        let mut request = request.once(ms(ttl));
+        let mut request = request.once(ms(ttl)).on_interrupted(OnInterrupted::Run);
         if lock.refuses {
             request = request.on_interrupted(OnInterrupted::Refuse);
         }

@@ -55,7 +55,8 @@ impl Service {
         key = "<prefix>:<order.id>", result_name = "Service::pay", mode = "reject",
         max_hold = "5s", watchdog = false,
         once = "7d", on_interrupted = "refuse", fingerprint = order.cents, when = !order.dry_run,
-        manager = self.locks.manager(), or_else = name_error
+        manager = self.locks.manager(), or_else = name_error,
+        allow(effect_in_helper)
     )]
     #[distributed_lock(
         key = "account:<order.account>", wait = "8s",
@@ -87,7 +88,8 @@ impl Service {
         once = "7d", on_interrupted = "refuse", fingerprint = order.cents, when = !order.dry_run,
         lease = "10s", min_hold = "500ms", release = "background", endless = false,
         reentrant = false, access = "write", on_lost = "cancel", crate = lockruntime,
-        manager = self.locks.manager(), or_else = name_error
+        manager = self.locks.manager(), or_else = name_error,
+        allow(effect_in_helper)
     )]
     async fn pay_slip(&self, order: Order) -> Outcome {
         self.charge(order).await
@@ -192,11 +194,11 @@ async fn the_outer_function_rejects_a_duplicate_and_the_inner_one_waits_for_its_
 
 #[tokio::test(start_paused = true)]
 async fn an_outer_handler_stores_an_inner_422_but_no_503() {
-    #[distributed_lock(key = "old", once = "7d", fingerprint = cents, max_waiters = 1)]
+    #[distributed_lock(key = "old", once = "7d", on_interrupted = "run", fingerprint = cents, max_waiters = 1)]
     async fn outer(cents: u64) -> impl IntoResponse {
         inner(cents).await
     }
-    #[distributed_lock(key = "new", once = "7d", fingerprint = cents, wait = "8s")]
+    #[distributed_lock(key = "new", once = "7d", on_interrupted = "run", fingerprint = cents, wait = "8s")]
     async fn inner(cents: u64) -> impl IntoResponse {
         cents.to_string()
     }

@@ -10,6 +10,8 @@ use crate::payments::PayError;
 #[distributed_lock(
     key = "boleto:<id>",
     once = "7d",
+    on_interrupted = "run",
+    fingerprint = cents,
     guard = lock,
     wait = "8s"
 )]
@@ -20,6 +22,8 @@ pub(super) async fn charge_once(bank: &Bank, id: u64, cents: u64) -> Result<Rece
 #[distributed_lock(
     key = "slip:<id>",
     once = "7d",
+    on_interrupted = "run",
+    fingerprint = cents,
     guard = lock,
     wait = "8s",
     result_name = "charge_once"
@@ -43,6 +47,8 @@ async fn charge_slip(
 #[distributed_lock(
     key = "<prefix>:<id>",
     once = "7d",
+    on_interrupted = "run",
+    fingerprint = cents,
     guard = lock,
     wait = "8s",
     result_name = "charge_once"

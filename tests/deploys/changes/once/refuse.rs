@@ -11,6 +11,7 @@ use crate::payments::PayError;
     key = "boleto:<id>",
     once = "7d",
     on_interrupted = "refuse",
+    fingerprint = cents,
     wait = "8s"
 )]
 pub(super) async fn charge_once(bank: &Bank, id: u64, cents: u64) -> Result<Receipt, PayError> {
@@ -27,8 +28,11 @@ pub(super) async fn charge_once(bank: &Bank, id: u64, cents: u64) -> Result<Rece
     key = "slip:<id>",
     once = "7d",
     on_interrupted = "refuse",
+    fingerprint = cents,
     wait = "8s",
-    result_name = "charge_once"
+    result_name = "charge_once",
+    // Not on the page:
+    allow(effect_in_helper)
 )]
 async fn charge_slip(bank: &Bank, id: u64, cents: u64) -> Result<Receipt, PayError> {
     // On the page: // The old body goes here, with its own `start_effect`.
@@ -41,8 +45,10 @@ async fn charge_slip(bank: &Bank, id: u64, cents: u64) -> Result<Receipt, PayErr
     key = "<prefix>:<id>",
     once = "7d",
     on_interrupted = "refuse",
+    fingerprint = cents,
     wait = "8s",
-    result_name = "charge_once"
+    result_name = "charge_once",
+    allow(effect_in_helper)
 )]
 pub(super) async fn charge_with_one_key(
     prefix: &str,

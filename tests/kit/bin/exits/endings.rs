@@ -17,13 +17,18 @@ async fn panic_in_job() -> Result<(), LockError> {
     panic!("the job has failed")
 }
 
-#[distributed_lock(key = "job", once = "1h")]
+#[distributed_lock(key = "job", once = "1h", on_interrupted = "run")]
 async fn panic_in_payment() -> Result<(), LockError> {
     await_test();
     panic!("the payment has failed")
 }
 
-#[distributed_lock(key = "job", once = "1h", release = "background")]
+#[distributed_lock(
+    key = "job",
+    once = "1h",
+    on_interrupted = "run",
+    release = "background"
+)]
 async fn pay_in_background() -> Result<u32, LockError> {
     await_test();
     Ok(7)

@@ -33,7 +33,7 @@ pub(crate) fn exit() -> ! {
     std::process::exit(0)
 }
 
-#[distributed_lock(key = "payment", once = "1h", manager = locks)]
+#[distributed_lock(key = "payment", once = "1h", on_interrupted = "run", manager = locks)]
 async fn pay(locks: &LockManager) -> Result<(), LockError> {
     println!("paying");
     std::future::pending().await

@@ -20,7 +20,9 @@ pub(crate) async fn pay(bank: &Bank, id: u64, cents: u64) -> Result<Receipt, Pay
     key = "boleto:<id>",
     once = "7d",
     on_interrupted = "refuse",
-    wait = "8s"
+    fingerprint = cents,
+    wait = "8s",
+    allow(effect_in_helper)
 )]
 async fn charge_without_effect(bank: &Bank, id: u64, cents: u64) -> Result<Receipt, PayError> {
     match bank.charge(id, cents).await? {

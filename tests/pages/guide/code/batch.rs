@@ -27,7 +27,13 @@ pub(super) async fn pay_all(run: &JobRun, due: &[u64]) -> Result<(), Failure> {
     outcome
 }
 
-#[distributed_lock(key = "payout:<id>", once = "30d", wait = "3s", max_hold = "10s")]
+#[distributed_lock(
+    key = "payout:<id>",
+    once = "30d",
+    on_interrupted = "run",
+    wait = "3s",
+    max_hold = "10s"
+)]
 async fn pay_out(id: u64) -> Result<(), Failure> {
     bank::transfer(id, &format!("payout:{id}")).await // with the bank's idempotency key
 }

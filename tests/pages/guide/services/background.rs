@@ -108,6 +108,7 @@ pub(crate) struct Queue;
 
 pub(crate) struct Message {
     pub(crate) id: String,
+    pub(crate) body: String,
     path: PathBuf,
     _delivery: File,
 }
@@ -128,6 +129,7 @@ impl Queue {
                     let id = path.file_stem().unwrap().display().to_string();
                     record(&format!("deliver {id}"));
                     return Ok(Message {
+                        body: format!("order {id}"),
                         id,
                         path,
                         _delivery: file,

@@ -28,7 +28,7 @@ where
     }
 }
 
-#[distributed_lock(key = "job:report:<number>", mode = "skip", lease = seconds(10), once = period() * 2)]
+#[distributed_lock(key = "job:report:<number>", mode = "skip", lease = seconds(10), once = period() * 2, on_interrupted = "run")]
 #[distributed_lock(key = "job:report", mode = "skip", lease = seconds(10), max_hold = period() / 2)]
 async fn report(locks: &LockManager, number: u128) -> Result<(), Failure> {
     if locks.is_shutting_down() {

@@ -70,7 +70,7 @@ mod bank {
     use axum::extract::Path;
     use lockruntime::{LockError, distributed_lock};
 
-    #[distributed_lock(key = "boleto:<id>", once = "24h")]
+    #[distributed_lock(key = "boleto:<id>", once = "24h", on_interrupted = "run")]
     async fn pay(Path(id): Path<u64>) -> Result<String, LockError> {
         // Always ask first: an earlier attempt may have crashed, or timed out after the bank had charged.
         if !is_charged(id) {

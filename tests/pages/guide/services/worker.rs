@@ -91,6 +91,8 @@ async fn read_feed(db: Db, term: LeaderTerm) -> Result<(), Failure> {
 #[distributed_lock(
     key = "orders:<message.id>",
     once = "7d",
+    on_interrupted = "run",
+    fingerprint = message.body,
     // On the page: wait = "3s", max_hold = "10s"
     wait = seconds(3), max_hold = seconds(10), lease = lease()
 )]

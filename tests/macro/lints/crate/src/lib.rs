@@ -343,12 +343,11 @@ impl Book for Service {
     }
 }
 
-/// A warning that is expected causes no other.
+/// An allowed mistake causes no lint.
 ///
 /// # Errors
 /// When the lock isn't to be had.
-#[expect(deprecated, reason = "the lock has nothing to do with the transaction")]
-#[distributed_lock(key = "outside")]
+#[distributed_lock(key = "outside", allow(release_before_commit))]
 pub async fn outside(tx: &mut Transaction<'_>) -> Answer<usize> {
     return book(tx).await;
 }

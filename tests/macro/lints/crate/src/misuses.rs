@@ -1,6 +1,5 @@
 //! Mistakes that only show with the feature `transaction`, which `macro_ui` lacks. A line with the mark `//~` must get an error with those
 //! words, and no other line may get one.
-#![deny(deprecated)]
 #![allow(unused, clippy::all)]
 
 use lockruntime::transaction::{Database, Driver};
@@ -68,8 +67,7 @@ async fn never_uses<D: Driver>(db: &Database<D>) -> Result<u8, LockError> {
     Ok(1)
 }
 
-#[allow(deprecated)]
-#[distributed_lock(key = "a", transaction = tx, pool = db)]
+#[distributed_lock(key = "a", transaction = tx, pool = db, allow(unused_transaction))]
 async fn allowed<D: Driver>(db: &Database<D>) -> Result<u8, LockError> {
     Ok(1)
 }
@@ -81,19 +79,18 @@ async fn uses<D: Driver>(db: &Database<D>) -> Result<u8, LockError> {
 }
 
 #[distributed_lock(key = "a", mode = "skip")]
-#[distributed_lock(key = "b", once = "1h")] //~ Put the attribute with `once` on top
+#[distributed_lock(key = "b", once = "1h", on_interrupted = "run")] //~ Put the attribute with `once` on top
 async fn once_below() -> Result<(), LockError> {
     Ok(())
 }
 
-#[allow(deprecated)]
-#[distributed_lock(key = "a", mode = "skip")]
-#[distributed_lock(key = "b", once = "1h")]
+#[distributed_lock(key = "a", mode = "skip", allow(once_below))]
+#[distributed_lock(key = "b", once = "1h", on_interrupted = "run")]
 async fn once_below_on_purpose() -> Result<(), LockError> {
     Ok(())
 }
 
-#[distributed_lock(key = "a", once = "1h")] //~ stored before the lower attribute's transaction commits
+#[distributed_lock(key = "a", once = "1h", on_interrupted = "run")] //~ stored before the lower attribute's transaction commits
 #[distributed_lock(key = "b", within = tx)]
 async fn once_outside_the_transaction(tx: &mut Open) -> Result<(), LockError> {
     Ok(())
@@ -152,5 +149,24 @@ async fn literal_key_within(tx: &mut Open, id: u64) -> Result<(), LockError> {
 #[distributed_lock(key = "boleto:#id", transaction = tx, pool = db)] //~ write `"boleto:<id>"`
 async fn literal_key_in_transaction<D: Driver>(db: &Database<D>, id: u64) -> Result<(), LockError> {
     drop(tx);
+    Ok(())
+}
+
+#[distributed_lock(key = "a", once = "1h", within = tx)]
+async fn effect_without_a_mark(tx: &mut Open) -> Result<(), LockError> {
+    lockruntime::start_effect(); //~ `within` leaves no mark
+    Ok(())
+}
+
+#[distributed_lock(key = "a", once = "1h", transaction = tx, pool = db)] //~ needs `on_interrupted`
+async fn effect_beside_a_transaction<D: Driver>(db: &Database<D>) -> Result<(), LockError> {
+    lockruntime::start_effect();
+    drop(tx);
+    Ok(())
+}
+
+#[distributed_lock(key = "a", once = "1h", on_interrupted = "run", allow(result_before_commit))]
+#[distributed_lock(key = "b", within = tx)]
+async fn once_outside_on_purpose(tx: &mut Open) -> Result<(), LockError> {
     Ok(())
 }

@@ -1,7 +1,6 @@
 //! What `#[protect]`, `#[api_operation]` and `#[automock]` make of a function, in short.
 //! Mistakes: 5.
 
-#![deny(deprecated)]
 #![allow(unused)]
 
 use lockruntime::{LockError, distributed_lock};
@@ -14,14 +13,8 @@ trait PathItemDefinition {}
 impl PathItemDefinition for () {}
 struct Expectation;
 
-#[distributed_lock(key = "a", once = "1h")]
+#[distributed_lock(key = "a", once = "1h", on_interrupted = "run")]
 async fn replays(_auth_details_0: ()) -> Result<u8, LockError> {
-    Ok(1)
-}
-
-#[allow(deprecated)]
-#[distributed_lock(key = "a", once = "1h")]
-async fn still_compiles(_auth_details_0: ()) -> Result<u8, LockError> {
     Ok(1)
 }
 

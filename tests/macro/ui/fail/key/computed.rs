@@ -22,19 +22,19 @@ async fn without_a_name(number: u8) -> Answer {
     Ok(())
 }
 
-#[distributed_lock(key = "a", once = "1h", fingerprint = order)]
+#[distributed_lock(key = "a", once = "1h", on_interrupted = "run", fingerprint = order)]
 async fn no_serialize(order: Order) -> Answer {
     Ok(())
 }
 
 const TEMPLATE: &str = "<id>";
 
-#[distributed_lock(key = "a", once = "1h", fingerprint = TEMPLATE)]
+#[distributed_lock(key = "a", once = "1h", on_interrupted = "run", fingerprint = TEMPLATE)]
 async fn constant_fingerprint(id: u64) -> Result<u64, lockruntime::LockError> {
     Ok(id)
 }
 
-#[distributed_lock(key = "a", once = "1h", fingerprint = ["<id>", "<payee>"])]
+#[distributed_lock(key = "a", once = "1h", on_interrupted = "run", fingerprint = ["<id>", "<payee>"])]
 async fn listed_templates(id: u64, payee: u64) -> Result<u64, lockruntime::LockError> {
     Ok(id + payee)
 }

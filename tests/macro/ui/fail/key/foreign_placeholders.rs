@@ -1,7 +1,6 @@
-//! Other tools' placeholders are literal text, so each of these keys gets a warning.
+//! Other tools' placeholders are literal text, so each of these keys is rejected.
 //! Mistakes: 15.
 
-#![deny(deprecated)]
 #![allow(unused_variables)]
 
 use lockruntime::{LockError, distributed_lock, key};
@@ -35,7 +34,7 @@ async fn list(id: u64) -> Answer {
     Ok(())
 }
 
-#[distributed_lock(key = "boleto:<id>", once = "1h", fingerprint = "#cents")]
+#[distributed_lock(key = "boleto:<id>", once = "1h", on_interrupted = "run", fingerprint = "#cents")]
 async fn fingerprint(id: u64, cents: u64) -> Answer {
     Ok(())
 }
@@ -79,7 +78,7 @@ fn keys(id: u64) -> [String; 2] {
     [key!("boleto:#{id}"), key!("boleto:%d")]
 }
 
-// These two have never compiled.
+// These two get other errors.
 #[distributed_lock(key = "boleto:#{#id}")]
 async fn expression(id: u64) -> Answer {
     Ok(())

@@ -1,8 +1,7 @@
-//! Text that is rightly literal gets no warning, and `#[allow(deprecated)]` keeps any other text.
-//! Only the last function is reported, which shows that the compiler has looked for warnings.
+//! Text that is rightly literal compiles, and `allow(literal_text)` keeps any other text.
+//! Only the last function is reported.
 //! Mistakes: 1.
 
-#![deny(deprecated)]
 #![allow(unused_variables)]
 
 use std::sync::LazyLock;
@@ -11,32 +10,28 @@ use lockruntime::{LockError, distributed_lock, key};
 
 type Answer = Result<(), LockError>;
 
-#[forbid(deprecated)]
 #[distributed_lock(key = ["user:<id>", "cache", "job:report", "{{eu}}:<id>", "channel:#general"])]
 async fn literal(id: u64, user: &str, cache: &str) -> Answer {
     drop([key!("{{eu}}:<id>"), key!("channel:#general"), key!("a%d0")]);
     Ok(())
 }
 
-#[allow(deprecated)]
-#[distributed_lock(key = "a:#id")]
-#[distributed_lock(key = "b:$id")]
+#[distributed_lock(key = "a:#id", allow(literal_text))]
+#[distributed_lock(key = "b:$id", allow(literal_text))]
 async fn above(id: u64) -> Answer {
     Ok(())
 }
 
-#[distributed_lock(key = "a:#id")]
-#[allow(deprecated)]
+#[distributed_lock(key = "a:#id", allow(literal_text))]
 async fn below(id: u64) -> Answer {
-    drop(key!("a:%s"));
+    drop(key!("a:%s", allow(literal_text)));
     Ok(())
 }
 
 struct Service;
 
 impl Service {
-    #[allow(deprecated)]
-    #[distributed_lock(key = "a:#id")]
+    #[distributed_lock(key = "a:#id", allow(literal_text))]
     async fn method(&self, id: u64) -> Answer {
         Ok(())
     }
@@ -47,8 +42,7 @@ trait Native {
 }
 
 impl Native for Service {
-    #[allow(deprecated)]
-    #[distributed_lock(key = "a:#id")]
+    #[distributed_lock(key = "a:#id", allow(literal_text))]
     async fn native(&self, id: u64) -> Answer {
         Ok(())
     }
@@ -56,8 +50,7 @@ impl Native for Service {
 
 #[async_trait::async_trait]
 trait Boxed {
-    #[allow(deprecated)]
-    #[distributed_lock(key = "a:#id")]
+    #[distributed_lock(key = "a:#id", allow(literal_text))]
     async fn boxed(&self, id: u64) -> Answer {
         Ok(())
     }
@@ -65,25 +58,22 @@ trait Boxed {
 
 #[async_trait::async_trait]
 impl Boxed for Service {
-    #[allow(deprecated)]
-    #[distributed_lock(key = "a:#id")]
+    #[distributed_lock(key = "a:#id", allow(literal_text))]
     async fn boxed(&self, id: u64) -> Answer {
         Ok(())
     }
 }
 
-#[allow(deprecated)]
-static KEY: LazyLock<String> = LazyLock::new(|| key!("a:%s"));
+static KEY: LazyLock<String> = LazyLock::new(|| key!("a:%s", allow(literal_text)));
 
-#[allow(deprecated)]
 fn in_any_expression<T: std::fmt::Display>(id: T) -> String {
-    let borrowed: &str = &key!("a:#{id}");
-    if key!("a:%s") == borrowed {
-        key!("a:%s").clear();
+    let borrowed: &str = &key!("a:#{id}", allow(literal_text));
+    if key!("a:%s", allow(literal_text)) == borrowed {
+        key!("a:%s", allow(literal_text)).clear();
     }
-    match key!("a:${n}", n = id.to_string()).as_str() {
-        "" => format!("{}", key!("a:%s")),
-        _ => key!("a:%s") + "b",
+    match key!("a:${n}", allow(literal_text), n = id.to_string()).as_str() {
+        "" => format!("{}", key!("a:%s", allow(literal_text))),
+        _ => key!("a:%s", allow(literal_text)) + "b",
     }
 }
 

@@ -1,8 +1,6 @@
 //! One attribute for each account can deadlock, unless the caller sorts them.
 //! Mistakes: 1.
 
-#![deny(deprecated)]
-
 use lockruntime::{LockError, distributed_lock};
 
 #[distributed_lock(key = "account:<from>", lease = "30s")]
@@ -11,8 +9,7 @@ async fn transfer(from: u64, to: u64) -> Result<(), LockError> {
     Ok(())
 }
 
-#[allow(deprecated)]
-#[distributed_lock(key = "account:<high>")]
+#[distributed_lock(key = "account:<high>", allow(stacked_keys))]
 #[distributed_lock(key = "account:<low>")]
 async fn sorted(low: u64, high: u64) -> Result<(), LockError> {
     Ok(())

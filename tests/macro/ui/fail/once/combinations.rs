@@ -2,27 +2,27 @@
 
 use lockruntime::{LockError, distributed_lock};
 
-#[distributed_lock(key = "a", once = "24h", permits = 3)]
+#[distributed_lock(key = "a", once = "24h", on_interrupted = "run", permits = 3)]
 async fn with_permits() -> Result<u8, LockError> {
     Ok(1)
 }
 
-#[distributed_lock(key = "a", once = "24h", access = "read")]
+#[distributed_lock(key = "a", once = "24h", on_interrupted = "run", access = "read")]
 async fn as_reader() -> Result<u8, LockError> {
     Ok(1)
 }
 
-#[distributed_lock(key = "a", once = "24h", on_lost = "continue")]
+#[distributed_lock(key = "a", once = "24h", on_interrupted = "run", on_lost = "continue")]
 async fn runs_on() -> Result<u8, LockError> {
     Ok(1)
 }
 
-#[distributed_lock(key = ["a", "b"], once = "24h")]
+#[distributed_lock(key = ["a", "b"], once = "24h", on_interrupted = "run")]
 async fn two_keys() -> Result<u8, LockError> {
     Ok(1)
 }
 
-#[distributed_lock(key = "a", once = "1M")]
+#[distributed_lock(key = "a", once = "1M", on_interrupted = "run")]
 async fn days() -> Result<u8, LockError> {
     Ok(1)
 }
@@ -32,7 +32,7 @@ async fn only_a_fingerprint(id: u8) -> Result<u8, LockError> {
     Ok(id)
 }
 
-#[distributed_lock(key = "a:<id>", once = "24h", fingerprint = "<amount>")]
+#[distributed_lock(key = "a:<id>", once = "24h", on_interrupted = "run", fingerprint = "<amount>")]
 async fn no_such_argument(id: u8) -> Result<u8, LockError> {
     Ok(id)
 }

@@ -2,7 +2,7 @@
 
 use lockruntime::distributed_lock;
 
-#[distributed_lock(key = "a", once = "24h", or_else = |_| panic!())]
+#[distributed_lock(key = "a", once = "24h", on_interrupted = "run", or_else = |_| panic!())]
 async fn endless() -> ! {
     std::future::pending().await
 }

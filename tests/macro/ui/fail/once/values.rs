@@ -4,17 +4,17 @@ use lockruntime::{LockError, distributed_lock};
 
 struct Receipt;
 
-#[distributed_lock(key = "a", once = "24h")]
+#[distributed_lock(key = "a", once = "24h", on_interrupted = "run")]
 async fn not_serializable() -> Result<Receipt, LockError> {
     Ok(Receipt)
 }
 
-#[distributed_lock(key = "a", once = "24h", or_else = |_| 0)]
+#[distributed_lock(key = "a", once = "24h", on_interrupted = "run", or_else = |_| 0)]
 async fn no_error() -> u8 {
     1
 }
 
-#[distributed_lock(key = "a", once = "24h", mode = "skip")]
+#[distributed_lock(key = "a", once = "24h", on_interrupted = "run", mode = "skip")]
 async fn skipped_option() -> Option<u8> {
     None
 }

@@ -2,7 +2,7 @@
 
 use lockruntime::{LockError, distributed_lock};
 
-#[distributed_lock(key = "a", transaction = tx)]
+#[distributed_lock(key = "a", transaction = tx, allow(unused_transaction))]
 async fn no_pool() -> Result<u8, LockError> {
     Ok(1)
 }
@@ -12,17 +12,17 @@ async fn only_a_pool(db: u8) -> Result<u8, LockError> {
     Ok(db)
 }
 
-#[distributed_lock(key = "a", transaction = tx, pool = db, permits = 3)]
+#[distributed_lock(key = "a", transaction = tx, pool = db, permits = 3, allow(unused_transaction))]
 async fn with_permits(db: u8) -> Result<u8, LockError> {
     Ok(db)
 }
 
-#[distributed_lock(key = "a", transaction = tx, pool = db, access = "read")]
+#[distributed_lock(key = "a", transaction = tx, pool = db, access = "read", allow(unused_transaction))]
 async fn as_reader(db: u8) -> Result<u8, LockError> {
     Ok(db)
 }
 
-#[distributed_lock(key = "a", transaction = tx, pool = db, on_lost = "continue")]
+#[distributed_lock(key = "a", transaction = tx, pool = db, on_lost = "continue", allow(unused_transaction))]
 async fn runs_on(db: u8) -> Result<u8, LockError> {
     Ok(db)
 }
@@ -32,7 +32,7 @@ async fn not_a_name(db: u8) -> Result<u8, LockError> {
     Ok(db)
 }
 
-#[distributed_lock(key = "a", transaction = tx, pool = "db")]
+#[distributed_lock(key = "a", transaction = tx, pool = "db", allow(unused_transaction))]
 async fn quoted(db: u8) -> Result<u8, LockError> {
     Ok(db)
 }
@@ -42,12 +42,12 @@ async fn hides_an_argument(db: u8) -> Result<u8, LockError> {
     Ok(db)
 }
 
-#[distributed_lock(key = "a", transaction = tx, pool = db, guard = tx)]
+#[distributed_lock(key = "a", transaction = tx, pool = db, guard = tx, allow(unused_transaction))]
 async fn hides_the_guard(db: u8) -> Result<u8, LockError> {
     Ok(db)
 }
 
-#[distributed_lock(key = "a", once = "1h", transaction = tx, pool = db)]
+#[distributed_lock(key = "a", once = "1h", fingerprint = false, transaction = tx, pool = db, allow(unused_transaction))]
 async fn hides_its_error(db: u8) -> impl axum::response::IntoResponse {
     Err::<(), _>(db.to_string())
 }

@@ -2,7 +2,7 @@
 
 use lockruntime::{LockError, distributed_lock};
 
-#[distributed_lock(key = "a", transaction = tx, pool = db)]
+#[distributed_lock(key = "a", transaction = tx, pool = db, allow(unused_transaction))]
 async fn pay(db: u8) -> Result<u8, LockError> {
     Ok(db)
 }

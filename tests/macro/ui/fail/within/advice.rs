@@ -1,6 +1,4 @@
-//! The warning lists every step to `within`, and doesn't advise it where it can't work.
-
-#![deny(deprecated)]
+//! The error lists every step to `within`, and doesn't advise it where it can't work.
 
 use lockruntime::{LockError, distributed_lock};
 
@@ -23,6 +21,7 @@ async fn optional(_tx: Option<&mut PgTransaction>) -> Result<(), LockError> {
 
 #[distributed_lock(key = "a", once = "1h", on_interrupted = "refuse")]
 async fn refuses(_tx: &mut PgTransaction) -> Result<(), LockError> {
+    lockruntime::start_effect();
     Ok(())
 }
 

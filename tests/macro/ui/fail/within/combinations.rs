@@ -62,12 +62,12 @@ async fn reentrant(tx: &mut u8) -> Result<u8, LockError> {
     Ok(*tx)
 }
 
-#[distributed_lock(key = "a", within = tx, once = "1h", on_interrupted = "refuse")]
+#[distributed_lock(key = "a", within = tx, once = "1h", on_interrupted = "refuse", fingerprint = false)]
 async fn on_interrupted(tx: &mut u8) -> Result<u8, LockError> {
     Ok(*tx)
 }
 
-#[distributed_lock(key = "a", within = tx, transaction = own, pool = tx)]
+#[distributed_lock(key = "a", within = tx, transaction = own, pool = tx, allow(unused_transaction))]
 async fn transaction(tx: &mut u8) -> Result<u8, LockError> {
     Ok(*tx)
 }

@@ -1,18 +1,17 @@
-//! The warning for a function that takes a transaction without `within`. Only the first two functions get it.
-//! Mistakes: 2.
-
-#![deny(deprecated)]
+//! A function takes a transaction without `within`. Only the first three are rejected.
+//! Mistakes: 3.
 
 use lockruntime::{LockError, distributed_lock};
 
 mod client {
     pub struct Transaction<'a>(pub &'a u8);
+    pub struct PgConnection;
 }
 
 /// A payment, and no transaction of a database.
 struct Transaction(u8);
 
-#[distributed_lock(key = "a", once = "1h")]
+#[distributed_lock(key = "a", once = "1h", on_interrupted = "run")]
 async fn pay(open: &mut client::Transaction<'_>) -> Result<u8, LockError> {
     Ok(*open.0)
 }
@@ -27,15 +26,18 @@ trait Pay {
 
 impl Pay for Transaction {}
 
-#[allow(deprecated)]
-#[distributed_lock(key = "a", mode = "reject")]
-async fn allowed_above(tx: &client::Transaction<'_>) -> Result<u8, LockError> {
+#[distributed_lock(key = "a")]
+async fn borrows(_db: &mut client::PgConnection) -> Result<(), LockError> {
+    Ok(())
+}
+
+#[distributed_lock(key = "a", mode = "reject", allow(release_before_commit))]
+async fn allowed(tx: &client::Transaction<'_>) -> Result<u8, LockError> {
     Ok(*tx.0)
 }
 
-#[distributed_lock(key = "a", mode = "reject")]
-#[allow(deprecated)]
-async fn allowed_below(tx: &client::Transaction<'_>) -> Result<u8, LockError> {
+#[distributed_lock(key = "a", permits = 3)]
+async fn only_limits(tx: &client::Transaction<'_>) -> Result<u8, LockError> {
     Ok(*tx.0)
 }
 
@@ -46,6 +48,6 @@ async fn own_type(tx: &mut Transaction) -> Result<u8, LockError> {
 
 fn main() {
     let mut tx = client::Transaction(&1);
-    drop(pay(&mut tx));
-    drop((Transaction::pay(&tx), allowed_above(&tx), allowed_below(&tx), own_type(&mut Transaction(1))));
+    drop((pay(&mut tx), borrows(&mut client::PgConnection)));
+    drop((Transaction::pay(&tx), allowed(&tx), only_limits(&tx), own_type(&mut Transaction(1))));
 }

@@ -10,6 +10,8 @@ use crate::payments::PayError;
 #[distributed_lock(
     key = "boleto:<id>",
     once = "7d",
+    on_interrupted = "run",
+    fingerprint = cents,
     guard = lock,
     wait = "8s"
 )]
@@ -23,6 +25,8 @@ pub(super) async fn charge_once(bank: &Bank, id: u64, cents: u64) -> Result<Rece
     // Not on the page:
     manager = NEW_LOCKS,
     once = "7d",
+    on_interrupted = "run",
+    fingerprint = cents,
     guard = lock,
     wait = "8s",
     result_name = "charge_once"
@@ -46,6 +50,8 @@ async fn charge_slip(
 #[distributed_lock(
     key = "boleto:<id>",
     once = "7d",
+    on_interrupted = "run",
+    fingerprint = cents,
     guard = lock,
     wait = "8s",
     result_name = "charge_once"

@@ -11,6 +11,7 @@ use crate::payments::PayError;
     key = "boleto:<id>",
     once = "7d",
     on_interrupted = "refuse",
+    fingerprint = cents,
     wait = "8s"
 )]
 pub(super) async fn charge_once(bank: &Bank, id: u64, cents: u64) -> Result<Receipt, PayError> {
@@ -27,9 +28,10 @@ pub(super) async fn charge_once(bank: &Bank, id: u64, cents: u64) -> Result<Rece
     // On the page: key = "slip:<id>",
     key = "boleto:<id>",
     // Not on the page:
-    manager = NEW_LOCKS,
+    manager = NEW_LOCKS, allow(effect_in_helper),
     once = "7d",
     on_interrupted = "refuse",
+    fingerprint = cents,
     wait = "8s",
     result_name = "charge_once"
 )]
@@ -44,8 +46,10 @@ async fn charge_slip(bank: &Bank, id: u64, cents: u64) -> Result<Receipt, PayErr
     key = "boleto:<id>",
     once = "7d",
     on_interrupted = "refuse",
+    fingerprint = cents,
     wait = "8s",
-    result_name = "charge_once"
+    result_name = "charge_once",
+    allow(effect_in_helper)
 )]
 pub(super) async fn charge_with_one_key(
     bank: &Bank,

@@ -20,17 +20,17 @@ async fn result() -> Result<(), StatusCode> {
     Ok(())
 }
 
-#[distributed_lock(key = "a", once = "1h")]
+#[distributed_lock(key = "a", once = "1h", on_interrupted = "run")]
 async fn opaque_once() -> impl IntoResponse {
     Json(1_u8)
 }
 
-#[distributed_lock(key = "a", once = "1h")]
+#[distributed_lock(key = "a", once = "1h", on_interrupted = "run")]
 async fn json_once() -> Result<Json<u8>, LockError> {
     Ok(Json(1))
 }
 
-#[distributed_lock(key = "a", once = "1h")]
+#[distributed_lock(key = "a", once = "1h", on_interrupted = "run")]
 async fn opaque_result_once() -> Result<impl IntoResponse, LockError> {
     Ok(Json(1_u8))
 }

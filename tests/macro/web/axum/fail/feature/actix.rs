@@ -20,17 +20,17 @@ async fn result() -> actix_web::Result<String> {
     Ok(String::new())
 }
 
-#[distributed_lock(key = "a", once = "1h")]
+#[distributed_lock(key = "a", once = "1h", on_interrupted = "run")]
 async fn opaque_once() -> impl Responder {
     Json(1_u8)
 }
 
-#[distributed_lock(key = "a", once = "1h")]
+#[distributed_lock(key = "a", once = "1h", on_interrupted = "run")]
 async fn json_once() -> Result<Json<u8>, LockError> {
     Ok(Json(1))
 }
 
-#[distributed_lock(key = "a", once = "1h")]
+#[distributed_lock(key = "a", once = "1h", on_interrupted = "run")]
 async fn response_once() -> HttpResponse {
     HttpResponse::Ok().finish()
 }

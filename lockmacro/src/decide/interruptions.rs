@@ -1,0 +1,115 @@
+//! Checks that a function with `once` says what follows an attempt whose outcome is unknown.
+//!
+//! No default is right: `"run"` pays twice, while `"refuse"` leaves a job that is safe to repeat
+//! undone after one deploy.
+
+use proc_macro2::{Delimiter, Span, TokenStream, TokenTree};
+
+use crate::decide::mistake::Mistake;
+use crate::parse::allow::Check;
+use crate::parse::args::Args;
+use crate::parse::argument::Argument;
+
+/// `effect` is the place where the body calls `start_effect`.
+pub(super) fn check(args: &Args, effect: Option<Span>) -> Option<Mistake> {
+    if args.has(Argument::Within) {
+        return Some(Mistake::unless(
+            "the effect belongs to a caller with `once` and `on_interrupted`",
+            Check::EffectOfCaller,
+            effect?,
+            "`start_effect` protects nothing here, because `within` leaves no mark: after a crash \
+             or a rollback, a retry repeats the effect. Move that work into its own function with \
+             `once` and `on_interrupted = \"refuse\"`, and without `within`",
+        ));
+    }
+    let once = args.span(Argument::Once)?;
+    match args.span(Argument::OnInterrupted) {
+        // Its writes roll back, so it is safe to repeat.
+        None if args.has(Argument::Transaction) && effect.is_none() => None,
+        None => Some(Mistake::new(
+            once,
+            "`once` needs `on_interrupted`, because after a crash, a deploy or a timeout, nobody \
+             knows whether the work was done. Write `on_interrupted = \"refuse\"` for work that \
+             must never repeat, such as a payment, and call `lockruntime::start_effect()` right \
+             before that work. Write `on_interrupted = \"run\"` for work that is safe to repeat, \
+             or that checks `was_interrupted`",
+        )),
+        Some(at) if args.refuses_if_interrupted && effect.is_none() => Some(Mistake::unless(
+            "a function that this one calls starts the effect",
+            Check::EffectInHelper,
+            at,
+            "\"refuse\" needs `start_effect` in this function, or an `Err` permits a retry: if \
+             the bank charges and then times out, that retry pays again. Call \
+             `lockruntime::start_effect()` right before the work that must never repeat",
+        )),
+        Some(_) => None,
+    }
+}
+
+/// The first call of `start_effect`. An import alone starts nothing.
+pub(super) fn find_effect(tokens: TokenStream) -> Option<Span> {
+    let mut name = None;
+    for token in tokens {
+        name = match token {
+            TokenTree::Ident(word) if word == "start_effect" => Some(word.span()),
+            TokenTree::Group(group) => {
+                let is_call = group.delimiter() == Delimiter::Parenthesis && name.is_some();
+                let found = if is_call {
+                    name
+                } else {
+                    find_effect(group.stream())
+                };
+                if found.is_some() {
+                    return found;
+                }
+                None
+            }
+            _ => None,
+        };
+    }
+    None
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_function_states_its_choice_unless_its_work_rolls_back() {
+        let effect = "if due { lockruntime::start_effect(); }";
+        let import = "use lockruntime::start_effect; charge()";
+        for (arguments, body, words) in [
+            ("once = '1h'", "", "needs `on_interrupted`"),
+            ("once = '1h'", effect, "needs `on_interrupted`"),
+            (
+                "once = '1h', transaction = tx",
+                effect,
+                "needs `on_interrupted`",
+            ),
+            ("once = '1h', transaction = tx", "", ""),
+            ("once = '1h', within = tx", "", ""),
+            ("once = '1h', within = tx", effect, "protects nothing"),
+            ("within = tx", effect, "protects nothing"),
+            ("once = '1h', on_interrupted = 'run'", "", ""),
+            ("once = '1h', on_interrupted = 'refuse'", effect, ""),
+            (
+                "once = '1h', on_interrupted = 'refuse'",
+                "",
+                "needs `start_effect`",
+            ),
+            (
+                "once = '1h', on_interrupted = 'refuse'",
+                import,
+                "needs `start_effect`",
+            ),
+            ("lease = '1s'", effect, ""),
+        ] {
+            let tokens = arguments.replace('\'', "\"").parse().unwrap();
+            let args = Args::parse(tokens, &mut Vec::new());
+            let found = check(&args, find_effect(body.parse().unwrap()));
+            let message = found.map(|it| it.to_string()).unwrap_or_default();
+            assert!(message.contains(words), "{arguments}: {message}");
+            assert_eq!(message.is_empty(), words.is_empty(), "{arguments}");
+        }
+    }
+}

@@ -1,0 +1,34 @@
+//! Data that the key lacks needs a fingerprint.
+//! Mistakes: 2.
+
+use lockruntime::{LockError, distributed_lock};
+
+struct Order {
+    id: u64,
+    cents: u64,
+}
+
+#[distributed_lock(key = "boleto:<id>", once = "24h", on_interrupted = "run")]
+async fn values(user: &str, id: u64, cents: Option<u64>) -> Result<String, LockError> {
+    Ok(format!("{user} {id} {cents:?}"))
+}
+
+#[distributed_lock(key = "order:<order.id>", once = "24h", on_interrupted = "run")]
+async fn field(order: &Order) -> Result<u64, LockError> {
+    Ok(order.cents)
+}
+
+#[distributed_lock(key = "order:<order.id>", once = "24h", on_interrupted = "run", fingerprint = (&order.cents, &user))]
+async fn as_advised(user: String, order: Order) -> Result<String, LockError> {
+    Ok(user)
+}
+
+#[distributed_lock(key = "boleto:<id>", once = "24h", on_interrupted = "run", fingerprint = false)]
+async fn on_purpose(id: u64, trace: &str) -> Result<String, LockError> {
+    Ok(format!("{id} {trace}"))
+}
+
+fn main() {
+    let order = || Order { id: 1, cents: 2 };
+    drop((values("a", 1, None), field(&order()), as_advised("a".into(), order()), on_purpose(1, "a")));
+}
