@@ -1,6 +1,5 @@
-//! What was released keeps working: its stored data, its processes, and the names of its API. See README.md.
+//! What was released keeps working: its stored data and its processes. See README.md.
 
-mod old_names;
 mod process;
 mod recording;
 mod side_by_side;

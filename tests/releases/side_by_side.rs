@@ -160,6 +160,19 @@ fn neither_version_runs_a_function_whose_result_the_other_has_stored() {
 
 #[test]
 #[ignore = "needs the release, which tests/releases/run builds"]
+fn a_result_replays_if_only_one_version_has_a_fingerprint() {
+    in_both_directions(|first, second| {
+        for (stores, retries) in [("bare", "function"), ("function", "bare")] {
+            let paid = first.ask(&format!("once {stores} {stores} 100"));
+            assert_eq!(paid["ran"], true);
+            let replay = second.ask(&format!("once {retries} {stores} 100"));
+            assert_eq!(replay, json!({ "ran": false, "value": paid["value"] }));
+        }
+    });
+}
+
+#[test]
+#[ignore = "needs the release, which tests/releases/run builds"]
 fn only_one_version_pays_when_both_race_for_a_new_key() {
     in_both_directions(|first, second| {
         for id in 0..100 {
@@ -197,15 +210,11 @@ fn neither_version_runs_a_handler_whose_response_the_other_has_stored() {
 
 #[test]
 #[ignore = "needs the release, which tests/releases/run builds"]
-fn inside_nest_a_response_is_tied_to_its_prefix_if_both_versions_hash_the_path() {
-    let status = match &*std::env::var("LOCK_RELEASE").unwrap() {
-        "5b06ac1" | "9be78c1" => 201,
-        _ => 422,
-    };
+fn inside_nest_a_response_is_tied_to_its_prefix_in_both_versions() {
     in_both_directions(|first, second| {
         first.assert_pays("http axum /nest/1/pay key 100");
         let answer = second.ask("http axum /nest/2/pay key 100");
-        assert_eq!(answer["value"]["status"], status);
+        assert_eq!(answer["value"]["status"], 422);
         assert_eq!(answer["ran"], false);
     });
 }

@@ -49,14 +49,10 @@ async fn locked<F: Future<Output = ()>>(
                 .method(id, async { body(current_token()).await })
                 .await;
         }
-        #[cfg(feature = "postgres")]
         "transaction" => return crate::transaction::hold(id, LEASE, body).await,
         // it ends the transaction of an earlier holder after a third of this lease
-        #[cfg(feature = "postgres")]
         "evicting" => return crate::transaction::hold(id, Duration::from_secs(6), body).await,
-        #[cfg(feature = "postgres")]
         "late" => return crate::transaction::write_late(request.acquire().await?, id, body).await,
-        #[cfg(feature = "within")]
         "within" => return crate::within::hold(manager, id, body).await,
         "guard" => request,
         "read" => request.read(),

@@ -3,16 +3,11 @@
 //! It takes its storage from `LOCK_URL`, and the database of its transactions from `DATABASE_URL`. At the end of its input it exits without
 //! releasing its locks, like a process that crashes.
 
-#[cfg(feature = "once")]
 mod http;
 mod locks;
-#[cfg(feature = "postgres")]
 mod marks;
-#[cfg(feature = "once")]
 mod once;
-#[cfg(feature = "postgres")]
 mod transaction;
-#[cfg(feature = "within")]
 mod within;
 
 use lockruntime::LockManager;
@@ -24,7 +19,6 @@ async fn main() {
     let manager = LockManager::from_env().expect("LOCK_URL");
     manager.install().expect("the first manager");
     let mut calls = locks::Calls::new(manager.clone());
-    #[cfg(feature = "postgres")]
     let mut attempts = marks::Attempts::new(manager.clone());
     let mut lines = BufReader::new(tokio::io::stdin()).lines();
     while let Some(line) = lines.next_line().await.expect("text") {
@@ -35,23 +29,15 @@ async fn main() {
             ["release", call] => calls.release(call).await,
             ["try", id] => calls.try_lock(id).await,
             ["compete", apis, id, times, file] => calls.compete(apis, id, times, file).await,
-            #[cfg(feature = "once")]
             ["once", api, id, amount] => once::pay(&manager, api, id, amount).await,
-            #[cfg(feature = "once")]
             ["http", framework, path, key, content] => {
                 http::post(&manager, framework, path, key, content).await
             }
-            #[cfg(feature = "postgres")]
             ["begin", api, id] => attempts.begin(api, id).await,
-            #[cfg(feature = "postgres")]
             ["drop", id] => attempts.interrupt(id).await,
-            #[cfg(feature = "postgres")]
             ["retry", api, id, on_interrupted] => attempts.retry(api, id, on_interrupted).await,
-            #[cfg(feature = "postgres")]
             ["migrate", url] => transaction::migrate(url).await,
-            #[cfg(feature = "within")]
             ["try-within", id] => within::try_lock(&manager, id).await,
-            #[cfg(feature = "within")]
             ["claim", id, ending] => within::claim(&manager, id, ending).await,
             _ => panic!("unknown command: {line}"),
         };

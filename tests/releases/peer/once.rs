@@ -8,7 +8,6 @@ use lockruntime::{LockError, LockManager, distributed_lock};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
-#[cfg(feature = "postgres")]
 use crate::transaction::{DB, book};
 
 pub(crate) const DAY: Duration = Duration::from_secs(24 * 60 * 60);
@@ -58,6 +57,17 @@ async fn job(id: &str) {
     charge(0);
 }
 
+/// Shares its name and results with `function`, as after a deploy that adds the fingerprint.
+#[distributed_lock(
+    key = "order:<id>",
+    once = "24h",
+    on_interrupted = "run",
+    result_name = "function"
+)]
+async fn without_fingerprint(id: &str) -> Result<Receipt, LockError> {
+    Ok(charge(100))
+}
+
 /// JSON has one `null` for `None` and `Some(())`.
 #[distributed_lock(key = "order:<id>", once = "24h", on_interrupted = "run")]
 async fn ambiguous(id: &str) -> Result<Option<()>, LockError> {
@@ -65,7 +75,6 @@ async fn ambiguous(id: &str) -> Result<Option<()>, LockError> {
     Ok(Some(()))
 }
 
-#[cfg(feature = "postgres")]
 #[distributed_lock(key = "order:<id>", once = "24h", fingerprint = "<amount>", transaction = tx, pool = db)]
 async fn transaction(db: &sqlx::PgPool, id: &str, amount: u64) -> Result<Receipt, LockError> {
     book(tx, id).await;
@@ -91,6 +100,7 @@ pub(crate) async fn pay(manager: &LockManager, api: &str, id: &str, amount: &str
     let number = amount.parse().expect("a number");
     let receipt = match api {
         "function" => function(id, number).await.map(Some),
+        "bare" => without_fingerprint(id).await.map(Some),
         "method" => Payment.execute(id, number).await.map(Some),
         "job" => {
             job(id).await;
@@ -107,9 +117,7 @@ pub(crate) async fn pay(manager: &LockManager, api: &str, id: &str, amount: &str
             let done = once.fingerprint(amount).run(charge).await;
             done.and_then(|done| Ok(Some(done?.value)))
         }
-        #[cfg(feature = "postgres")]
         "transaction" => transaction(&DB, id, number).await.map(Some),
-        #[cfg(feature = "postgres")]
         "closure" => {
             let key = format!("order:{id}");
             let once = manager.lock(&key).once(DAY).fingerprint(amount);
@@ -119,7 +127,6 @@ pub(crate) async fn pay(manager: &LockManager, api: &str, id: &str, amount: &str
             });
             done.await.and_then(|done| Ok(Some(done?.value)))
         }
-        #[cfg(feature = "postgres")]
         "ended" => {
             let key = format!("order:{id}");
             let once = manager.lock(&key).once(DAY).fingerprint(amount);
@@ -131,9 +138,7 @@ pub(crate) async fn pay(manager: &LockManager, api: &str, id: &str, amount: &str
             });
             done.await.and_then(|done| Ok(Some(done?.value)))
         }
-        #[cfg(feature = "within")]
         "within" => crate::within::pay(id, number).await.map(Some),
-        #[cfg(feature = "within")]
         "claim" => (crate::within::pay_with_claim(manager, id, number).await).map(Some),
         _ => panic!("unknown API: {api}"),
     };
@@ -141,7 +146,6 @@ pub(crate) async fn pay(manager: &LockManager, api: &str, id: &str, amount: &str
         Ok(receipt) => json!(receipt),
         Err(LockError::OtherRequest { .. }) => json!("other request"),
         Err(LockError::NoResult { .. }) => json!("no result"),
-        #[cfg(feature = "postgres")]
         Err(LockError::CommitUnknown { .. }) => json!("commit unknown"),
         Err(error) => panic!("{error}"),
     };

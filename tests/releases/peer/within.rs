@@ -74,8 +74,6 @@ pub(crate) async fn pay_with_claim(
 }
 
 /// Claims a new key, and commits without a result. `ending` says what happens to the claim before that: "drop" or "remove".
-#[expect(clippy::allow_attributes, reason = "only later versions warn")]
-#[allow(deprecated, reason = "this program uses the names of the release")]
 pub(crate) async fn claim(manager: &LockManager, id: &str, ending: &str) -> Value {
     let (key, mut tx) = (format!("order:{id}"), begin().await);
     let claimed = manager.lock(&key).once(DAY).claim_within(&mut tx).await;
@@ -84,7 +82,7 @@ pub(crate) async fn claim(manager: &LockManager, id: &str, ending: &str) -> Valu
     };
     match ending {
         "drop" => drop(claim),
-        "remove" => claim.remove(&mut tx).await,
+        "remove" => claim.try_remove(&mut tx).await.expect("an open transaction"),
         _ => panic!("neither drop nor remove: {ending}"),
     }
     tx.commit().await.expect("a commit");
