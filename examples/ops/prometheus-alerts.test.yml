@@ -656,9 +656,6 @@ tests:
         values: '1x4 0x10'
       - series: 'lockruntime_backend_available{job="shared", instance="a", address="q1", backend="q1,q2,q3"}'
         values: '1x15'
-      # A release before 0.1.17 has only one gauge.
-      - series: 'lockruntime_backend_up{job="older", instance="a", address="q1"}'
-        values: '1x4 0x10'
     promql_expr_test:
       - expr: count by (alertname, job, address) (ALERTS{alertstate="firing"})
         eval_time: 5m
@@ -669,14 +666,12 @@ tests:
           - {labels: '{alertname="LockStorageDown", job="cluster", address="c1"}', value: 1}
           - {labels: '{alertname="LockStorageDown", job="beside", address="redis"}', value: 1}
           - {labels: '{alertname="LockStorageDown", job="shared", address="q1"}', value: 1}
-          - {labels: '{alertname="LockStorageDown", job="older", address="q1"}', value: 1}
       - expr: count by (alertname, job, address) (ALERTS{alertstate="firing"})
         eval_time: 15m
         exp_samples:
           - {labels: '{alertname="LockStorageDown", job="cluster", address="c1"}', value: 1}
           - {labels: '{alertname="LockStorageDown", job="beside", address="redis"}', value: 1}
           - {labels: '{alertname="LockStorageDown", job="shared", address="q1"}', value: 1}
-          - {labels: '{alertname="LockStorageDown", job="older", address="q1"}', value: 1}
   - name: an outage keeps paging while its instances are replaced
     interval: 1m
     input_series:

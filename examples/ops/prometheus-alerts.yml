@@ -86,7 +86,7 @@ groups:
           description: "Renewals are failing or timing out. A lock is lost if none succeeds before its lease expires. Run lockctl doctor."
           runbook: lockruntime/src/docs/operating.md#calls-fail-for-all-keys
       # It fires while the gauge counts a stuck hold or wait, and 2 minutes longer, in case a scrape fails. A long queue
-      # has no gauge, and neither has a release before 0.1.17, so their events fire it for 10 minutes.
+      # has no gauge, so its events fire it for 10 minutes.
       - alert: LockStuck
         expr: |
           sum by (namespace, job, template, what) (

@@ -19,8 +19,8 @@ pub use crate::attribute::Call;
 pub use crate::attribute::argument::{AsManager, OrElse};
 pub use crate::attribute::error_hint::ErrorHint;
 #[cfg(feature = "transaction")]
-pub use crate::attribute::probe::{Pointer, TypeOf, probes, statement_cache};
-pub use crate::attribute::refusal::{FromLockError, FromRefusal, FromSkipped};
+pub use crate::attribute::probe::{Pointer, TypeOf, probes};
+pub use crate::attribute::refusal::{FromLockError, FromRefusal, FromSkipped, Seal};
 #[cfg(feature = "transaction")]
 pub use crate::attribute::transaction::transact;
 pub use crate::attribute::web_feature::Outcome;
@@ -59,10 +59,7 @@ pub trait KeyValue {
     #[doc(hidden)]
     fn fill(&self, call: Call, name: &str) -> Call;
     #[doc(hidden)]
-    fn add_to(&self, key: &mut KeyText, name: &str) {
-        // a type that implements this trait by hand has no text for a key
-        key.value(name, &"");
-    }
+    fn add_to(&self, key: &mut KeyText, name: &str);
 }
 
 #[diagnostic::do_not_recommend]

@@ -29,7 +29,12 @@ async fn refund(id: &str) -> Result<u64, LockError> {
     Ok(0)
 }
 
-#[distributed_lock(key = "boleto:<id>", once = "1h", on_interrupted = "refuse", allow(effect_in_helper))]
+#[distributed_lock(
+    key = "boleto:<id>",
+    once = "1h",
+    on_interrupted = "refuse",
+    allow(effect_in_helper)
+)]
 async fn pay_unless_marked(id: &str) -> Result<u64, LockError> {
     Ok(0)
 }

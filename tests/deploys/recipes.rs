@@ -198,27 +198,6 @@ async fn a_new_job_runs_in_the_middle_of_a_period_and_makes_up_no_earlier_one() 
 }
 
 #[tokio::test]
-async fn the_recipe_of_0_1_5_runs_beside_every_whichever_starts_first() {
-    let upgrade = async |first, second| {
-        let mut fleet = fleet(first, "worker");
-        fleet.set("pause");
-        let mut first = fleet.start().await;
-        fleet.wait_for(1, "start 0").await;
-        fleet.recipe = second;
-        let second = fleet.start().await;
-        fleet.clear("pause");
-        fleet.wait_for(1, "effect 0").await;
-        first.process.terminate();
-        first.wait_for_clean_exit().await;
-        fleet.wait_for(1, "effect 1").await;
-        assert_eq!(effects(&fleet), ["0", "1"]);
-        assert_eq!(fleet.count_of(&second, "start"), 1);
-        assert!(!fleet.read("log").contains(" failed"));
-    };
-    tokio::join!(upgrade("old_job", "job"), upgrade("job", "old_job"));
-}
-
-#[tokio::test]
 async fn a_job_runs_again_if_the_backend_loses_its_data() {
     let fleet = fleet("job", "worker");
     let _instance = fleet.start().await;

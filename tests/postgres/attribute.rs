@@ -275,7 +275,7 @@ async fn a_statement_of_the_library_without_a_reply_ends_the_call() {
     let pay = async |tx: &mut Tx<'_>| tx.book(&bank.key).await;
     request
         .clone()
-        .transaction_in(&bank.db, pay)
+        .transaction(&bank.db, pay)
         .await
         .unwrap()
         .unwrap();
@@ -287,7 +287,7 @@ async fn a_statement_of_the_library_without_a_reply_ends_the_call() {
         .execute(&mut *blocker)
         .await
         .unwrap();
-    let error = request.transaction_in(&bank.db, pay).await.unwrap_err();
+    let error = request.transaction(&bank.db, pay).await.unwrap_err();
     assert!(
         error.to_string().contains("no reply within") && error.is_retryable(),
         "{error}"

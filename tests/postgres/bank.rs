@@ -257,7 +257,7 @@ impl Bank {
 
     /// Books the test's payment under this lock.
     pub(crate) async fn pay(&self, lock: &LockGuard) -> Result<i64, LockError> {
-        let paid = lock.transaction_in(&self.db, async |tx| tx.book(&self.key).await);
+        let paid = lock.transaction(&self.db, async |tx| tx.book(&self.key).await);
         Ok(paid.await?.unwrap())
     }
 
@@ -272,7 +272,7 @@ impl Bank {
                 may_go_on.await.unwrap();
                 Ok(receipt)
             };
-            lock.transaction_in(&db, function).await
+            lock.transaction(&db, function).await
         });
         has_booked.await.unwrap();
         Open { task, go_on }
@@ -378,7 +378,7 @@ pub(crate) async fn request(
 ) -> Result<Done<i64>, LockError> {
     let once = locks.lock(&bank.key).once(DAY);
     let once = once.on_interrupted(OnInterrupted::Refuse);
-    let done = once.transaction_in(db, async |tx| tx.book(&bank.key).await);
+    let done = once.transaction(db, async |tx| tx.book(&bank.key).await);
     Ok(done.await?.unwrap())
 }
 

@@ -7,7 +7,7 @@ use tests_postgres::{Fault, Pool, Postgres, ROLE, pool};
 use crate::bank::Bank;
 
 async fn pay(bank: &Bank, guard: &LockGuard, db: &Pool) -> Result<i64, LockError> {
-    let paid = guard.transaction_in(db, async |tx| tx.book(&bank.key).await);
+    let paid = guard.transaction(db, async |tx| tx.book(&bank.key).await);
     Ok(paid.await?.unwrap())
 }
 
@@ -117,7 +117,7 @@ async fn a_function_that_is_stopped_during_a_commit_inside_it_is_not_called_safe
                     drop(crate::bank::pay(&bank.locks, &db, &format!("{}:inner", bank.key)).await)
                 }
                 false => drop(
-                    lock.transaction_in(&db, async |tx| tx.book(&bank.key).await)
+                    lock.transaction(&db, async |tx| tx.book(&bank.key).await)
                         .await,
                 ),
             }

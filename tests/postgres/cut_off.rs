@@ -66,7 +66,7 @@ fn count_cut_off_lines(key: &str) -> usize {
 on_each_driver! {
     async fn a_stopped_call_marks_its_caller_before_its_cleanup(bank: Bank) {
         let (alive, stopped) = oneshot::channel();
-        let call = bank.locks.lock(&bank.key).transaction_in(&bank.db, async |tx| {
+        let call = bank.locks.lock(&bank.key).transaction(&bank.db, async |tx| {
             lose_lock(&bank, tx, lockruntime::current().unwrap(), alive).await
         });
         assert_marks_its_caller(&bank, call, stopped).await;
@@ -75,7 +75,7 @@ on_each_driver! {
     async fn a_stopped_transaction_of_a_guard_marks_its_caller_before_its_cleanup(bank: Bank) {
         let guard = bank.guard().await;
         let (alive, stopped) = oneshot::channel();
-        let call = guard.transaction_in(&bank.db, async |tx| {
+        let call = guard.transaction(&bank.db, async |tx| {
             lose_lock(&bank, tx, guard.held_lock(), alive).await
         });
         assert_marks_its_caller(&bank, call, stopped).await;
@@ -91,7 +91,7 @@ on_each_driver! {
             }
         });
         let locks = builder.build().unwrap();
-        let call = locks.lock(&bank.key).transaction_in(&bank.db, async |tx| {
+        let call = locks.lock(&bank.key).transaction(&bank.db, async |tx| {
             backend.cut();
             tx.run("COMMIT").await
         });
@@ -104,7 +104,7 @@ on_each_driver! {
         // Calls with the same template would share one line a minute.
         let request = |key| bank.locks.lock(key).template(String::from(key).leak());
         let has_connection = Notify::new();
-        let holder = request(&running).transaction_in(&bank.db, async |_| {
+        let holder = request(&running).transaction(&bank.db, async |_| {
             has_connection.notify_one();
             pending::<Result<(), ()>>().await
         });
@@ -113,10 +113,10 @@ on_each_driver! {
             // The first limit passes even before the call asks the pool.
             for limit in [Duration::from_nanos(1), timing::tick()] {
                 let limited = request(&capped).max_hold(limit);
-                let outcome = limited.transaction_in(&bank.db, async |_| Ok::<_, ()>(())).await;
+                let outcome = limited.transaction(&bank.db, async |_| Ok::<_, ()>(())).await;
                 assert!(matches!(outcome, Err(LockError::WaitTimedOut { .. })), "{outcome:?}");
             }
-            let call = request(&dropped).transaction_in(&bank.db, async |_| Ok::<_, ()>(()));
+            let call = request(&dropped).transaction(&bank.db, async |_| Ok::<_, ()>(()));
             tokio::time::timeout(timing::lease() / 2, call).await.unwrap_err();
         };
         tokio::select! {

@@ -33,11 +33,11 @@ macro_rules! typed {
                 pay(&locks, &db, &key).await?;
                 assert!(locks.forget_result_in(&db, &key).await?);
                 let once = locks.lock(&key).once(DAY);
-                assert!(!once.clone().transaction_in(&db, async |tx| book(tx, &key).await).await??.replayed);
-                assert!(once.try_transaction_in(&*db, async |tx| book(tx, &key).await).await??.replayed);
-                locks.lock(&key).transaction_in(&db.database().evict(false), async |tx| book(tx, &key).await).await??;
+                assert!(!once.clone().transaction(&db, async |tx| book(tx, &key).await).await??.replayed);
+                assert!(once.try_transaction(&*db, async |tx| book(tx, &key).await).await??.replayed);
+                locks.lock(&key).transaction(&db.database().evict(false), async |tx| book(tx, &key).await).await??;
                 let guard = locks.lock(&key).acquire().await?;
-                guard.transaction_in(&db, async |tx| book(tx, &key).await).await??;
+                guard.transaction(&db, async |tx| book(tx, &key).await).await??;
                 Ok::<_, Error>(())
             };
             tokio::spawn(calls).await.unwrap().unwrap();
@@ -120,26 +120,26 @@ async fn the_spellings_that_name_no_driver_mean_sqlx_0_9() {
         let book = async |tx: &mut sqlx::PgConnection| Ok(tests_postgres::book(tx, key).await?);
         request
             .clone()
-            .transaction::<_, Error>(db, book)
+            .transaction::<_, _, Error>(db, book)
             .await?
             .unwrap();
         request
             .clone()
             .once(DAY)
-            .transaction::<_, Error>(db, book)
+            .transaction::<_, _, Error>(db, book)
             .await?
             .unwrap();
         request
             .clone()
             .once(DAY)
-            .try_transaction::<_, Error>(db, book)
+            .try_transaction::<_, _, Error>(db, book)
             .await?
             .unwrap();
         let guard = request.acquire().await?;
-        guard.transaction::<_, Error>(db, book).await?.unwrap();
+        guard.transaction::<_, _, Error>(db, book).await?.unwrap();
         guard
             .held_lock()
-            .transaction::<_, Error>(db, book)
+            .transaction::<_, _, Error>(db, book)
             .await?
             .unwrap();
         guard.release().await
@@ -198,8 +198,8 @@ from_the_guide!(on_sqlx_0_8, Sqlx08, with_sqlx_0_8);
 from_the_guide!(on_tokio_postgres, TokioPostgres, with_deadpool);
 from_the_guide!(on_diesel, DieselDeadpool, with_diesel);
 
-/// A driver with only the methods of the first release of the traits. It lets the server infer the types of the parameters.
-mod first_release {
+/// A driver with only the required methods of the traits. It lets the server infer the types of the parameters.
+mod minimal {
     use deadpool_postgres::{Object, Pool};
     use lockruntime::transaction::{Connection, Database, Driver, DriverError, Reply};
 
@@ -324,7 +324,7 @@ mod first_release {
                 .lock(&bank.key)
                 .once(DAY)
                 .on_interrupted(lockruntime::OnInterrupted::Run);
-            let call = once.transaction_in(&db, async |tx| {
+            let call = once.transaction(&db, async |tx| {
                 if leaks {
                     tx.run("SAVEPOINT leaked").await.unwrap();
                     tx.1 = Some("RELEASE leaked");

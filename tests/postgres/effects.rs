@@ -9,7 +9,7 @@ use crate::bank::{Bank, DAY, Failure, request};
 on_each_driver! {
     async fn a_rollback_after_an_effect_is_refused_until_it_is_resolved(bank: Bank) {
         let once = bank.locks.lock(&bank.key).once(DAY);
-        let fails = once.transaction_in(&bank.db, async |tx| {
+        let fails = once.transaction(&bank.db, async |tx| {
             tx.book(&bank.key).await?;
             start_effect();
             Err::<i64, _>(Failure::Declined)
@@ -27,7 +27,7 @@ on_each_driver! {
     async fn a_transaction_that_commits_or_takes_its_effect_back_leaves_no_mark(bank: Bank) {
         for is_declined in [true, false] {
             let once = bank.locks.lock(&bank.key).once(DAY).on_interrupted(OnInterrupted::Refuse);
-            let call = once.transaction_in(&bank.db, async |tx| {
+            let call = once.transaction(&bank.db, async |tx| {
                 let effect = start_effect();
                 if is_declined {
                     effect.did_not_happen();

@@ -53,7 +53,7 @@ everywhere! {
             "ROLLBACK AND CHAIN; SAVEPOINT inner_one",
         ];
         for (sql, ends) in helpers.into_iter().flat_map(|sql| [(sql, Ok(0)), (sql, Err(()))]) {
-            let call = bank.locks.lock(&bank.key).once(DAY).transaction_in(&bank.db, async |tx| {
+            let call = bank.locks.lock(&bank.key).once(DAY).transaction(&bank.db, async |tx| {
                 tx.book(&bank.key).await.unwrap();
                 drop(tx.run(sql).await);
                 ends
@@ -76,7 +76,7 @@ async fn a_claim_that_is_written_again_refuses_another_request_as_such() {
             .once(DAY)
             .on_interrupted(OnInterrupted::Run)
             .fingerprint(amount);
-        let call = once.transaction_in(&bank.db, async |tx| tx.run("ROLLBACK").await);
+        let call = once.transaction(&bank.db, async |tx| tx.run("ROLLBACK").await);
         call.await.unwrap_err()
     };
     assert_ended(&call("1").await, "the first call");
@@ -91,7 +91,7 @@ async fn a_claim_that_is_written_again_refuses_another_request_as_such() {
 on_each_driver! {
     /// A limit that the reference names: this looks like a failure in the library's own transaction.
     async fn a_function_that_rolls_back_and_fails_in_its_own_transaction_can_run_again(bank: Bank) {
-        let call = bank.locks.lock(&bank.key).once(DAY).transaction_in(&bank.db, async |tx| {
+        let call = bank.locks.lock(&bank.key).once(DAY).transaction(&bank.db, async |tx| {
             tx.run("ROLLBACK").await.unwrap();
             tx.book(&bank.key).await.unwrap();
             tx.run("BEGIN; SELECT 1 / 0").await.map_err(drop)
@@ -105,7 +105,7 @@ on_each_driver! {
     async fn a_function_that_has_committed_blocks_its_key_after_a_drop_a_panic_and_a_stop(bank: Bank) {
         for way in ["drop", "panic", "stop"] {
             let committed = Notify::new();
-            let call = bank.locks.lock(&bank.key).once(DAY).transaction_in(&bank.db, async |tx| -> Sql<i64> {
+            let call = bank.locks.lock(&bank.key).once(DAY).transaction(&bank.db, async |tx| -> Sql<i64> {
                 tx.book(&bank.key).await?;
                 tx.run("COMMIT").await?;
                 match way {
@@ -129,7 +129,7 @@ on_each_driver! {
 
     /// The connection dies before the call can write anything more.
     async fn a_function_that_has_committed_blocks_its_key_even_if_its_connection_dies(bank: Bank) {
-        let call = bank.locks.lock(&bank.key).once(DAY).transaction_in(&bank.db, async |tx| {
+        let call = bank.locks.lock(&bank.key).once(DAY).transaction(&bank.db, async |tx| {
             tx.book(&bank.key).await?;
             tx.run("COMMIT").await?;
             tx.run("SELECT pg_terminate_backend(pg_backend_pid())").await.map(|()| 0)
@@ -140,7 +140,7 @@ on_each_driver! {
 
     /// sqlx then rolls the whole transaction back, and the credit commits alone. The other drivers stay within the transaction.
     async fn a_savepoint_that_is_dropped_as_it_begins_never_leads_to_two_credits(bank: Bank) {
-        let call = bank.locks.lock(&bank.key).once(DAY).transaction_in(&bank.db, async |tx| {
+        let call = bank.locks.lock(&bank.key).once(DAY).transaction(&bank.db, async |tx| {
             tx.book(&format!("{} debit", bank.key)).await?;
             // the savepoint waits behind a step whose row somebody else has
             let step = format!("SELECT pg_advisory_xact_lock(hashtext('{}'))", bank.key);
@@ -173,7 +173,7 @@ on_each_driver! {
         let mut other = bank.admin.begin().await.unwrap();
         sqlx::raw_sql(sqlx::AssertSqlSafe(&*step)).execute(&mut *other).await.unwrap();
         let (db, (tell, lock)) = (bank.pool_of(tests_postgres::ROLE), tokio::sync::oneshot::channel());
-        let call = bank.locks.lock(&bank.key).once(DAY).transaction_in(&db, async |tx| {
+        let call = bank.locks.lock(&bank.key).once(DAY).transaction(&db, async |tx| {
             tell.send(lockruntime::current().unwrap()).unwrap();
             tx.book(&bank.key).await?;
             tx.run("COMMIT").await?;
@@ -189,7 +189,7 @@ on_each_driver! {
 
     /// sqlx rolls the whole transaction back here too, but nothing runs after that.
     async fn a_savepoint_that_cannot_begin_is_an_ordinary_err(bank: Bank) {
-        let call = bank.locks.lock(&bank.key).once(DAY).transaction_in(&bank.db, async |tx| {
+        let call = bank.locks.lock(&bank.key).once(DAY).transaction(&bank.db, async |tx| {
             tx.book(&bank.key).await?;
             assert!(tx.run("SELECT 1 / 0").await.is_err());
             tx.in_savepoint("SELECT").await.map(|()| 0)
@@ -201,7 +201,7 @@ on_each_driver! {
 
     /// sqlx 0.8 queues a `ROLLBACK` here too, which must not hide the function's own.
     async fn a_savepoint_that_cannot_begin_after_a_rollback_is_no_ordinary_err(bank: Bank) {
-        let call = bank.locks.lock(&bank.key).once(DAY).transaction_in(&bank.db, async |tx| {
+        let call = bank.locks.lock(&bank.key).once(DAY).transaction(&bank.db, async |tx| {
             tx.run("ROLLBACK").await?;
             tx.book(&bank.key).await?;
             tx.in_savepoint("SELECT").await.map(|()| 0)
@@ -215,7 +215,7 @@ on_each_driver! {
         let once = bank.locks.lock(&bank.key).once(DAY).on_interrupted(OnInterrupted::Refuse);
         let fails_with = async |sql: &str| {
             let function = async |tx: &mut Tx<'_>| tx.run(sql).await.map(|()| 0);
-            once.clone().transaction_in(&bank.db, function).await.unwrap().unwrap_err();
+            once.clone().transaction(&bank.db, function).await.unwrap().unwrap_err();
         };
         for code in ["40001", "40P01", "23505"] {
             fails_with(&format!("DO $$ BEGIN RAISE USING ERRCODE = '{code}'; END $$")).await;
@@ -230,7 +230,7 @@ on_each_driver! {
     }
 
     async fn an_err_after_a_statement_that_still_waits_is_an_ordinary_err(bank: Bank) {
-        let call = bank.locks.lock(&bank.key).once(DAY).transaction_in(&bank.db, async |tx| {
+        let call = bank.locks.lock(&bank.key).once(DAY).transaction(&bank.db, async |tx| {
             tx.book(&bank.key).await.unwrap();
             let sleeps = format!("SELECT pg_sleep(1000), '{}'", bank.key);
             let is_sleeping = format!("EXISTS (SELECT FROM pg_stat_activity WHERE wait_event = 'PgSleep' AND query LIKE '%{}%')", bank.key);
@@ -250,7 +250,7 @@ on_each_driver! {
 async fn a_function_that_has_committed_and_has_no_rights_any_more_is_not_called_rolled_back() {
     let bank = Bank::new();
     let (guard, admin) = (bank.guard().await, bank.pool_of("postgres"));
-    let commits = guard.transaction_in(&admin, async |tx| {
+    let commits = guard.transaction(&admin, async |tx| {
         tx.book(&bank.key).await?;
         tx.run("COMMIT; SET ROLE pg_monitor").await
     });
@@ -263,7 +263,7 @@ async fn a_function_that_is_stopped_around_an_ended_transaction_is_not_called_sa
     let bank = Bank::new();
     let outer = bank.locks.lock(&bank.key).run(async {
         let lock = lockruntime::current().unwrap();
-        let inner = lock.transaction_in(&bank.db, async |tx| -> Sql<()> {
+        let inner = lock.transaction(&bank.db, async |tx| -> Sql<()> {
             tx.book(&bank.key).await?;
             tx.run("COMMIT").await?;
             bank.take_away(&lock).await;

@@ -13,7 +13,7 @@ everywhere! {
     async fn an_earlier_holder_does_not_run_after_a_later_one_has_committed(bank: Bank) {
         let (old, new) = (bank.guard().await, bank.successor(timing::long_lease()).await);
         let receipt = bank.pay(&new).await.unwrap();
-        let late = old.transaction_in(&bank.db, async |_| -> Sql<()> { panic!("it ran") });
+        let late = old.transaction(&bank.db, async |_| -> Sql<()> { panic!("it ran") });
         assert!(late.await.unwrap_err().is_lost());
         assert_eq!((bank.receipts().await, bank.events("failed")), (vec![receipt], 1));
         bank.assert_closed().await;
@@ -26,7 +26,7 @@ everywhere! {
         let new = bank.successor(timing::long_lease()).await;
         let db = bank.db.database().evict(false);
         let all = format!("SELECT coalesce(string_agg(receipt::text, ' '), '') FROM ledger WHERE payment = '{}'", bank.key);
-        let reads = new.transaction_in(&db, async |tx| tx.value(&all).await);
+        let reads = new.transaction(&db, async |tx| tx.value(&all).await);
         let (seen, receipt) = tokio::join!(reads, async {
             timing::until("the call has connected", timing::timeout(), || bank.db.size() == 1).await;
             // the pool has one connection, so the call that waits can't keep it
@@ -60,7 +60,7 @@ everywhere! {
         let queues = queues.wait(timing::lease() / 2).acquire().await.unwrap();
         let rejects = rejects.try_acquire().await.unwrap();
         let pay = async |tx: &mut Tx<'_>| tx.book(&bank.key).await;
-        let errors = tokio::join!(queues.transaction_in(&db, pay), rejects.transaction_in(&db, pay));
+        let errors = tokio::join!(queues.transaction(&db, pay), rejects.transaction(&db, pay));
         assert!(matches!(errors, (Err(LockError::WaitTimedOut { .. }), Err(LockError::Busy { .. }))), "{errors:?}");
         assert_eq!(vec![open.end().await.unwrap()], bank.receipts().await);
         assert_eq!(bank.events("evicted"), 0);
@@ -148,7 +148,7 @@ async fn a_snapshot_that_is_older_than_the_gate_begins_again_before_the_function
                 bank.guard().await,
                 bank.successor(timing::long_lease()).await,
             );
-            let late = old.transaction_in(&slow, async |_| -> Sql<()> { panic!("it ran") });
+            let late = old.transaction(&slow, async |_| -> Sql<()> { panic!("it ran") });
             let (late, ()) = tokio::join!(late, async {
                 bank.until("EXISTS (SELECT FROM pg_locks WHERE objid = 1 AND NOT granted)")
                     .await;
@@ -174,7 +174,7 @@ async fn a_commit_that_waits_for_a_synchronous_replica_is_not_evicted() {
     let guard = bank.guard().await;
     let own = bank.pool(&postgres.url(ROLE, "bank"), 1);
     // the call overrides the server's `local`
-    let waits = guard.transaction_in(&own, async |tx| tx.run("SELECT").await);
+    let waits = guard.transaction(&own, async |tx| tx.run("SELECT").await);
     let evicts = async {
         let sql = "SELECT EXISTS (SELECT FROM pg_stat_activity WHERE wait_event = 'SyncRep')";
         let is_waiting = || async { sqlx::query_scalar(sql).fetch_one(&db).await.unwrap() };
@@ -226,7 +226,7 @@ async fn calls_that_give_up_early_add_up_their_time_until_one_evicts() {
         loop {
             let locks = bank.forgetful();
             let call = locks.lock(&bank.key).lease(lease).max_hold(lease / 6);
-            match call.transaction_in(&bank.db, async |_| Sql::Ok(())).await {
+            match call.transaction(&bank.db, async |_| Sql::Ok(())).await {
                 // its function never began, so it isn't half done
                 Err(LockError::WaitTimedOut { .. }) if bank.events("evicted") == 0 => {}
                 last => return last,
@@ -255,7 +255,7 @@ async fn a_limit_that_ends_before_the_function_begins_is_a_wait_at_any_moment() 
         let call = locks
             .lock(&bank.key)
             .max_hold(Duration::from_micros(micros));
-        let ended = call.transaction_in(&db, async |_| Sql::Ok(())).await;
+        let ended = call.transaction(&db, async |_| Sql::Ok(())).await;
         let waited = matches!(ended, Err(LockError::WaitTimedOut { .. }));
         assert!(waited, "{micros} µs: {ended:?}");
     }
@@ -279,7 +279,7 @@ async fn a_login_that_works_as_another_role_evicts_its_own_and_with_the_advised_
     let pay_as = async |login| {
         let (guard, db) = (bank.successor(timing::lease()).await, bank.pool_of(login));
         guard
-            .transaction_in(&db, async |tx| tx.book(&bank.key).await)
+            .transaction(&db, async |tx| tx.book(&bank.key).await)
             .await
     };
     for login in ["monday", "tuesday"] {

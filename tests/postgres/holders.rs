@@ -476,7 +476,7 @@ async fn a_committed_claim_of_either_kind_is_not_called_a_success() {
     for ending in ["COMMIT", "ROLLBACK"] {
         let key = format!("{}-{ending}", bank.key);
         let once = bank.locks.lock(&key).once(DAY);
-        let ended = once.transaction_in(&bank.db, async |tx| {
+        let ended = once.transaction(&bank.db, async |tx| {
             tx.run(ending).await.map_err(Failure::from)
         });
         ended.await.unwrap_err();

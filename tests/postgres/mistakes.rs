@@ -24,7 +24,7 @@ async fn within_and_transaction_log_each_mistake_once() {
     for id in 0..5 {
         let key = format!("mistaken:{id}");
         let once = bank.locks.lock(&key).once(DAY);
-        let stored = once.transaction_in(&bank.admin, async |_| Ok::<_, ()>("text".to_owned()));
+        let stored = once.transaction(&bank.admin, async |_| Ok::<_, ()>("text".to_owned()));
         stored.await.unwrap().unwrap();
 
         transaction(&bank, id).await.unwrap_err();

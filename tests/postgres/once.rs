@@ -41,7 +41,7 @@ everywhere! {
         let locks = bank.forgetful();
         let briefly = async || {
             let once = locks.lock(&bank.key).once(Duration::from_millis(1)).on_interrupted(lockruntime::OnInterrupted::Run);
-            let done = once.transaction_in(&bank.db, async |tx| tx.book(&bank.key).await).await;
+            let done = once.transaction(&bank.db, async |tx| tx.book(&bank.key).await).await;
             let row = format!("lockruntime.commits WHERE key = '{}'", bank.record());
             bank.until(&format!("result_until < now() FROM {row}")).await;
             done.unwrap().unwrap()
@@ -82,7 +82,7 @@ everywhere! {
         let (proxy, db) = bank.breaking(Fault::ReplyLost).await;
         proxy.hold(true);
         let (tell, lock) = oneshot::channel();
-        let call = bank.locks.lock(&bank.key).once(DAY).transaction_in(&db, async |tx| {
+        let call = bank.locks.lock(&bank.key).once(DAY).transaction(&db, async |tx| {
             tell.send(lockruntime::current().unwrap()).unwrap();
             tx.book(&bank.key).await
         });
@@ -96,7 +96,7 @@ everywhere! {
 
     async fn a_call_that_loses_its_lock_earlier_rolls_back(bank: Bank) {
         let (tell, lock) = oneshot::channel();
-        let call = bank.locks.lock(&bank.key).once(DAY).transaction_in(&bank.db, async |tx| {
+        let call = bank.locks.lock(&bank.key).once(DAY).transaction(&bank.db, async |tx| {
             tx.book(&bank.key).await?;
             tell.send(lockruntime::current().unwrap()).unwrap();
             pending::<Sql<()>>().await
@@ -111,7 +111,7 @@ everywhere! {
     async fn only_the_keys_of_the_outer_call_are_protected_until_the_commit(bank: Bank) {
         let [named, inner] = ["named", "inner"].map(|name| format!("{}:{name}", bank.key));
         let others = bank.locks.clone();
-        let outer = bank.locks.lock_all([&*bank.key, &*named]).transaction_in(&bank.db, async |tx| {
+        let outer = bank.locks.lock_all([&*bank.key, &*named]).transaction(&bank.db, async |tx| {
             for (key, is_held) in [(&named, true), (&inner, false)] {
                 bank.locks.lock(key).run(tx.book(&bank.key)).await??;
                 assert_eq!(others.snapshot(key).await?.held.is_some(), is_held);
@@ -131,7 +131,7 @@ everywhere! {
 async fn err_stores_nothing_and_leaves_no_mark() {
     let bank = Bank::new();
     let once = bank.locks.lock(&bank.key).once(DAY);
-    let declined = once.transaction_in(&bank.db, async |tx| {
+    let declined = once.transaction(&bank.db, async |tx| {
         tx.book(&bank.key).await?;
         Err::<i64, _>(Failure::Declined)
     });
@@ -173,7 +173,7 @@ async fn a_commit_that_fails_leaves_the_mark() {
         .locks
         .lock(&bank.key)
         .once(DAY)
-        .transaction_in(&db, async |_| {
+        .transaction(&db, async |_| {
             Ok::<_, ()>(lockruntime::current().unwrap().was_interrupted())
         });
     assert!(told.await.unwrap().unwrap().value);
@@ -208,7 +208,7 @@ async fn calls_that_wait_get_the_result_of_a_function_that_outlasts_once() {
         .lock(&bank.key)
         .once(Duration::from_millis(1))
         .on_interrupted(lockruntime::OnInterrupted::Run);
-    let all = join_all((0..4).map(|_| once.clone().transaction_in(&bank.db, function))).await;
+    let all = join_all((0..4).map(|_| once.clone().transaction(&bank.db, function))).await;
     let all: Vec<_> = (all.into_iter().map(|done| done.unwrap().unwrap().value)).collect();
     assert_eq!(all, bank.receipts().await.repeat(4));
 }
@@ -219,11 +219,11 @@ async fn a_value_that_is_too_large_commits_and_is_not_paid_again() {
     let large = async |tx: &mut Tx<'_>| tx.book(&bank.key).await.map(|_| "x".repeat(300_000));
     let once = bank.locks.lock(&bank.key).once(DAY * 365);
     once.clone()
-        .transaction_in(&bank.db, large)
+        .transaction(&bank.db, large)
         .await
         .unwrap()
         .unwrap();
-    let error = once.try_transaction_in(&bank.db, large).await.unwrap_err();
+    let error = once.try_transaction(&bank.db, large).await.unwrap_err();
     assert!(matches!(error, LockError::NoResult { .. }), "{error}");
     assert_eq!(bank.receipts().await.len(), 1);
     let row = format!("lockruntime.commits WHERE key = '{}'", bank.record());

@@ -23,7 +23,7 @@ fn kind(error: &LockError) -> Option<BackendErrorKind> {
 everywhere! {
     async fn ok_commits_the_writes_with_the_token(bank: Bank) {
         let guard = bank.guard().await;
-        let level = guard.transaction_in(&bank.db, async |tx| {
+        let level = guard.transaction(&bank.db, async |tx| {
             tx.book(&bank.key).await?;
             tx.value("current_setting('transaction_isolation')").await
         });
@@ -37,7 +37,7 @@ everywhere! {
 
     async fn err_rolls_back(bank: Bank) {
         let guard = bank.guard().await;
-        let declined = guard.transaction_in(&bank.db, async |tx| {
+        let declined = guard.transaction(&bank.db, async |tx| {
             tx.book(&bank.key).await?;
             Err::<(), _>(Failure::Declined)
         });
@@ -48,7 +48,7 @@ everywhere! {
 
     async fn a_panic_rolls_back(bank: Bank) {
         let guard = bank.guard().await;
-        let panics = guard.transaction_in(&bank.db, async |tx| -> Sql<()> {
+        let panics = guard.transaction(&bank.db, async |tx| -> Sql<()> {
             tx.book(&bank.key).await?;
             std::panic::resume_unwind(Box::new("in the function"))
         });
@@ -87,7 +87,7 @@ everywhere! {
     async fn a_lost_lock_stops_the_function_and_rolls_back(bank: Bank) {
         let guard = bank.guard().await;
         let booked = Notify::new();
-        let call = guard.transaction_in(&bank.db, async |tx| {
+        let call = guard.transaction(&bank.db, async |tx| {
             tx.book(&bank.key).await?;
             booked.notify_one();
             pending::<Sql<()>>().await
@@ -104,7 +104,7 @@ everywhere! {
 
     async fn a_function_that_ignores_an_sql_error_does_not_succeed(bank: Bank) {
         let guard = bank.guard().await;
-        let careless = guard.transaction_in(&bank.db, async |tx| {
+        let careless = guard.transaction(&bank.db, async |tx| {
             tx.book(&bank.key).await?;
             assert!(tx.run("SELECT 1 / 0").await.is_err());
             Sql::Ok(())
@@ -118,7 +118,7 @@ everywhere! {
 
     async fn a_savepoint_contains_an_sql_error(bank: Bank) {
         let guard = bank.guard().await;
-        let careful = guard.transaction_in(&bank.db, async |tx| {
+        let careful = guard.transaction(&bank.db, async |tx| {
             let book = format!("INSERT INTO ledger (payment) VALUES ('{}')", bank.key);
             assert!(tx.in_savepoint(&format!("{book}; SELECT 1 / 0")).await.is_err());
             tx.in_savepoint(&book).await?;
@@ -133,7 +133,7 @@ everywhere! {
     async fn a_transaction_inside_a_transaction_is_refused(bank: Bank) {
         let (guard, other) = (bank.guard().await, format!("{}:other", bank.key));
         let other = bank.locks.lock(&other).acquire().await.unwrap();
-        let outer = guard.transaction_in(&bank.db, async |tx| {
+        let outer = guard.transaction(&bank.db, async |tx| {
             for lock in [&guard, &other] {
                 let error = bank.pay(lock).await.unwrap_err();
                 assert!(matches!(error, LockError::SelfDeadlock { .. }), "{error}");
@@ -161,7 +161,7 @@ on_each_driver! {
     /// tokio-postgres doesn't count its savepoints, so there a leaked one commits with the rest.
     async fn a_leaked_savepoint_is_not_taken_for_a_commit(bank: Bank) {
         let guard = bank.guard().await;
-        let leaks = guard.transaction_in(&bank.db, async |tx| {
+        let leaks = guard.transaction(&bank.db, async |tx| {
             tx.leak_savepoint().await?;
             tx.book(&bank.key).await
         });
@@ -185,7 +185,7 @@ on_each_driver! {
              INSERT INTO late VALUES (1)"
         );
         for sql in ["INSERT INTO late VALUES (1), (1)".to_owned(), trigger("P0001"), trigger("22003"), trigger("UB001")] {
-            let refused = guard.transaction_in(&bank.db, async |tx| {
+            let refused = guard.transaction(&bank.db, async |tx| {
                 tx.run(&format!("{late}; {sql}")).await?;
                 tx.book(&bank.key).await
             });
@@ -219,7 +219,7 @@ async fn a_function_that_returns_ok_after_its_lock_has_ended_rolls_back() {
     let bank = Bank::new();
     let guard = bank.guard().await;
     let lock = guard.held_lock();
-    let late = lock.transaction_in(&bank.db, async |tx| {
+    let late = lock.transaction(&bank.db, async |tx| {
         let receipt = tx.book(&bank.key).await;
         // without an `.await`, at which the function would be stopped
         drop(guard);
@@ -255,7 +255,7 @@ async fn a_serialization_failure_is_retryable_and_the_function_is_not_run_again(
             both.wait().await;
             Sql::Ok(())
         };
-        guard.transaction_in(&bank.pool_of(ROLE), function).await
+        guard.transaction(&bank.pool_of(ROLE), function).await
     };
     let outcomes = tokio::join!(skew(&a, &b), skew(&b, &a));
     let errors: Vec<_> = [outcomes.0.err(), outcomes.1.err()]

@@ -12,13 +12,13 @@ use crate::bank::{Bank, SERVERS, Sql};
 /// The error of a transaction whose function must not run.
 async fn refusal(bank: &Bank, db: &Pool) -> LockError {
     let guard = bank.guard().await;
-    let refused = guard.transaction_in(db, async |_| -> Sql<()> { panic!("it ran") });
+    let refused = guard.transaction(db, async |_| -> Sql<()> { panic!("it ran") });
     refused.await.unwrap_err()
 }
 
 async fn assert_works(bank: &Bank, db: &Pool) {
     let guard = bank.guard().await;
-    let empty = guard.transaction_in(db, async |_| Ok::<_, ()>(()));
+    let empty = guard.transaction(db, async |_| Ok::<_, ()>(()));
     empty.await.unwrap().unwrap();
 }
 

@@ -23,7 +23,7 @@ async fn number(admin: &PgPool, expression: &str) -> i64 {
 /// Drops a call while its function sleeps, after `first`. Returns when the call's connection is closed.
 async fn drop_in_a_sleep(bank: &Bank, admin: &PgPool, db: &Pool, key: &str, first: &str) {
     let once = bank.locks.lock(key).once(DAY);
-    let call = once.transaction_in(db, async |tx| {
+    let call = once.transaction(db, async |tx| {
         tx.run(first).await?;
         tx.run("SELECT pg_sleep(1)").await?;
         std::future::pending::<Sql<()>>().await
@@ -53,12 +53,12 @@ async fn no_call_has_a_statement_of_its_own_in_the_statistics() {
         }
         let several = || locks.lock_all(keys.iter().map(String::as_str));
         for sql in ["SELECT", "SELECT 1 / 0"] {
-            let call = several().transaction_in(&db, async |tx| tx.run(sql).await);
+            let call = several().transaction(&db, async |tx| tx.run(sql).await);
             drop(call.await.unwrap());
         }
         drop_in_a_sleep(&bank, &admin, &db, &keys[1], "SELECT").await;
         let ends = locks.lock(&keys[2]).once(DAY);
-        let ends = ends.transaction_in(&db, async |tx| tx.run("ROLLBACK").await);
+        let ends = ends.transaction(&db, async |tx| tx.run("ROLLBACK").await);
         ends.await.unwrap_err();
         assert!(locks.forget_result_in(&db, &keys[0]).await.unwrap());
     }
@@ -91,7 +91,7 @@ async fn a_dropped_call_that_has_prepared_its_transaction_cancels_no_other_query
 
 on_each_driver! {
     async fn a_function_runs_at_the_top_level_of_its_transaction(bank: Bank) {
-        let call = bank.locks.lock(&bank.key).once(DAY).transaction_in(&bank.db, async |tx| {
+        let call = bank.locks.lock(&bank.key).once(DAY).transaction(&bank.db, async |tx| {
             tx.run("SELECT pg_export_snapshot()").await?;
             let receipt = tx.book(&bank.key).await?;
             tx.value(&format!("SELECT age(xmin) FROM ledger WHERE receipt = {receipt}")).await
@@ -112,7 +112,7 @@ async fn a_payment_takes_one_transaction_id_and_no_multixact() {
         };
         let (guard, before) = (bank.guard().await, counters().await);
         for _ in 0..10 {
-            let call = guard.transaction_in(&db, async |tx| tx.book(&bank.key).await);
+            let call = guard.transaction(&db, async |tx| tx.book(&bank.key).await);
             call.await.unwrap().unwrap();
         }
         assert_eq!(counters().await, (before.0 + 10, before.1), "{level}");

@@ -57,7 +57,7 @@ async fn with_each_setting_a_payment_is_durable_and_replayed_or_does_not_begin()
                 .lock(&key)
                 .once(DAY)
                 .on_interrupted(lockruntime::OnInterrupted::Run);
-            let done = once.transaction_in(&db, async |tx| {
+            let done = once.transaction(&db, async |tx| {
                 assert_eq!(setting.refusal, None, "{name}: it ran");
                 tx.book(&bank.key).await.map(|_| value.to_owned())
             });
@@ -140,7 +140,7 @@ async fn a_function_may_change_its_role_and_its_settings() {
                 .locks
                 .lock(&key)
                 .once(DAY)
-                .transaction_in(&db, async |tx| {
+                .transaction(&db, async |tx| {
                     tx.book(&key).await?;
                     tx.run(sql).await
                 });
@@ -195,7 +195,7 @@ async fn a_schema_of_its_own_with_the_default_names_is_warned_of_once() {
 on_each_driver! {
     async fn a_function_that_ends_read_only_commits_and_is_replayed(bank: Bank) {
         for replayed in [false, true] {
-            let done = bank.locks.lock(&bank.key).once(DAY).transaction_in(&bank.db, async |tx| {
+            let done = bank.locks.lock(&bank.key).once(DAY).transaction(&bank.db, async |tx| {
                 let receipt = tx.book(&bank.key).await?;
                 tx.run("SET TRANSACTION READ ONLY").await.map(|()| receipt)
             });
@@ -209,7 +209,7 @@ on_each_driver! {
     async fn a_read_only_connection_does_not_stay_in_the_pool(bank: Bank) {
         let role = bank.role(&["default_transaction_read_only = on"]).await;
         let (guard, db) = (bank.guard().await, bank.pool_of(&role));
-        let empty = async || guard.transaction_in(&db, async |_| Sql::Ok(())).await;
+        let empty = async || guard.transaction(&db, async |_| Sql::Ok(())).await;
         assert!(empty().await.unwrap_err().is_retryable());
         bank.sql(&format!("ALTER ROLE {role} RESET ALL")).await;
         empty().await.unwrap().unwrap();

@@ -147,7 +147,7 @@ impl Service {
 
 async fn pay(service: &Service, key: &str) -> Outcome {
     let once = service.locks.lock(key).lease(timing::lease()).once(DAY);
-    let call = once.transaction_in(&service.db, async |tx| {
+    let call = once.transaction(&service.db, async |tx| {
         let receipt = tx.book(key).await?;
         tx.in_savepoint("SELECT").await.map(|()| receipt)
     });

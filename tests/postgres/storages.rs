@@ -31,7 +31,7 @@ async fn assert_pays_once(url: &str, servers: &[RedisServer]) {
     let other = format!("{}:other", bank.key);
     for (locks, _) in &replicas {
         let both = locks.lock_all([&*bank.key, &*other]);
-        let paid = both.transaction_in(&bank.db, async |tx| tx.book(&bank.key).await);
+        let paid = both.transaction(&bank.db, async |tx| tx.book(&bank.key).await);
         paid.await.unwrap().unwrap();
     }
     assert_eq!(bank.receipts().await.len(), 4);

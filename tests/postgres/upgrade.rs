@@ -129,7 +129,7 @@ async fn a_copy_that_is_too_large_for_redis_still_prevents_a_second_payment() {
             .lock(&bank.key)
             .once(DAY)
             .on_interrupted(lockruntime::OnInterrupted::Run);
-        let paid = once.transaction_in(&db, async |tx| {
+        let paid = once.transaction(&db, async |tx| {
             tx.book(&bank.key).await.map(|_| "x".repeat(100_000))
         });
         paid.await.map(|done| done.unwrap().value.len())

@@ -389,7 +389,12 @@ async fn contention_bad_keys_and_a_shutdown_are_neither_logged_nor_counted() {
 
 #[tokio::test(start_paused = true)]
 async fn a_stored_mark_is_no_failure_of_the_backend() {
-    #[distributed_lock(key = "outage-mark", once = "1h", on_interrupted = "refuse", allow(effect_in_helper))]
+    #[distributed_lock(
+        key = "outage-mark",
+        once = "1h",
+        on_interrupted = "refuse",
+        allow(effect_in_helper)
+    )]
     async fn hang() -> Result<(), LockError> {
         std::future::pending().await
     }

@@ -4,7 +4,7 @@
 //! Such a body may consume the transaction, commit it through a wrapper, or return something that
 //! borrows it, and the check must never break those programs. The syntax rules out moves, written
 //! lifetimes and expressions with side effects. For all that depends on a type, the generated code
-//! asks the compiler, see `attribute/probe/` in lockruntime.
+//! asks the compiler, see `attribute/probe.rs` in lockruntime.
 
 use proc_macro2::{Ident, Span, TokenStream, TokenTree};
 use quote::{ToTokens, quote_spanned};
@@ -135,7 +135,7 @@ fn strip_borrows(expression: &Expr) -> &Expr {
 }
 
 /// The variable of an expression that only has fields, borrows and dereferences.
-pub(crate) fn root(expression: &Expr) -> Option<&Ident> {
+fn root(expression: &Expr) -> Option<&Ident> {
     match strip_borrows(expression) {
         Expr::Path(path) => path.path.get_ident(),
         Expr::Field(field) => root(&field.base),

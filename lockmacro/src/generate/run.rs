@@ -110,14 +110,14 @@ impl Generator<'_> {
             },
             Refusal::Skipped => {
                 let convert = quote_spanned! {self.at_output=>
-                    <#output as __lockruntime_private::FromSkipped>::__from_skipped_function
+                    <#output as __lockruntime_private::FromSkipped>::from_skipped
                 };
                 // The log is limited for each function. Those from one `macro_rules` call share
                 // their location, and may share their path or their key, so this passes all three.
                 let path = call::function_path(&self.function.signature.ident);
                 let templates = self.plan.keys.iter().map(|key| key.literal.value());
                 let function = mixed!(__lockruntime_private::concat!(#path #(, " ", #templates)*));
-                mixed!(|__lockruntime_error| #convert(#function, __lockruntime_error))
+                mixed!(|__lockruntime_error| #convert(#function, __lockruntime_error, __lockruntime_private::Seal))
             }
             Refusal::OrElse(or_else) => self.adapt_or_else(or_else),
             Refusal::Wrapped => return None,

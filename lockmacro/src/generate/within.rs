@@ -156,7 +156,7 @@ impl Within {
     /// the `within` expression a single time, so the expression may move its client.
     fn before_body(&self, once: bool, function: &Function) -> TokenStream {
         let mixed = Span::mixed_site();
-        let client = self.client_with_cache();
+        let client = self.client();
         let refused = if once {
             let path = super::call::function_path(&function.signature.ident);
             quote_spanned!(mixed=> __lockruntime_private::replay_within(#path, __lockruntime_format, __lockruntime_error))
@@ -179,7 +179,7 @@ impl Within {
     fn after_body(&self, once: bool, output: &TokenStream) -> Option<TokenStream> {
         let mixed = Span::mixed_site();
         if once {
-            let client = self.client_with_cache();
+            let client = self.client();
             let end = step(
                 &quote_spanned!(mixed=> end(__lockruntime_ending, #client).await),
                 &failure(),
@@ -195,27 +195,6 @@ impl Within {
             let check = step(&quote_spanned!(mixed=> check_open(#client)), &failure());
             lending::guard_by_types(&expression, output, &check)
         })
-    }
-
-    /// Finding deadpool's statement cache evaluates the expression again, so one with a call, which
-    /// may have side effects, goes without it.
-    fn client_with_cache(&self) -> TokenStream {
-        let client = self.client();
-        let expression = self.parse_expression();
-        if lending::root(&expression).is_none() {
-            return client;
-        }
-        let receiver = self.receiver();
-        quote_spanned! {Span::mixed_site()=>
-            __lockruntime_private::statement_cache::WithCache(
-                {
-                    // the statement ends the borrow before the call awaits, so it needn't be `Send`
-                    let __lockruntime_cache = #receiver.as_within_holder().find_statement_cache();
-                    __lockruntime_cache
-                },
-                #client,
-            ).into_within_client()
-        }
     }
 
     fn parse_expression(&self) -> Expr {
@@ -242,7 +221,7 @@ fn step(method: &TokenStream, on_error: &TokenStream) -> TokenStream {
     let mixed = Span::mixed_site();
     quote_spanned! {mixed=>
         {
-            use __lockruntime_private::{Lend as _, statement_cache::methods::*};
+            use __lockruntime_private::Lend as _;
             #[allow(unused_parens)]
             let __lockruntime_reply = __lockruntime_within.#method;
             if let __lockruntime_private::Err(__lockruntime_error) = __lockruntime_reply {

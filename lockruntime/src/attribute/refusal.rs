@@ -102,7 +102,7 @@ impl<E: From<LockError>> FromRefusal for E {
 ///
 /// These types are `()`, `Option<T>`, `Result<(), E>` and `Result<Option<T>, E>` where
 /// `E: From<LockError>`. If the lock is held, the call returns `()`, `None`, `Ok(())` or
-/// `Ok(None)`.
+/// `Ok(None)`. For any other type, use `or_else`, because you can't implement this trait.
 ///
 /// The call can also fail, for example if Redis is down. A `Result` then returns `Err`. `()` and
 /// `Option<T>` can't hold an error, so it is logged instead. An error that comes from one call's
@@ -118,42 +118,29 @@ impl<E: From<LockError>> FromRefusal for E {
 )]
 pub trait FromSkipped {
     /// Whether the type is unable to hold an error.
+    #[doc(hidden)]
     const IS_MUTE: bool = true;
 
-    /// Converts the error to a return value.
-    #[track_caller]
-    fn from_skipped(error: LockError) -> Self;
-
-    /// The generated code calls this, so that each function has its own limit in the log.
+    /// Converts the error to a return value. Each `function` has its own limit in the log.
     #[doc(hidden)]
     #[track_caller]
-    #[expect(clippy::must_use_candidate, reason = "the value can be `()`")]
-    fn __from_skipped_function(_function: &'static str, error: LockError) -> Self
-    where
-        Self: Sized,
-    {
-        Self::from_skipped(error)
-    }
+    fn from_skipped(function: &'static str, error: LockError, _: Seal) -> Self;
 }
 
-impl FromSkipped for () {
-    fn from_skipped(error: LockError) -> Self {
-        unless_skipped(CallSite::caller(), &error);
-    }
+/// Only the generated code can name this, so users can neither implement nor call the methods that
+/// take it.
+#[derive(Debug)]
+pub struct Seal;
 
-    fn __from_skipped_function(function: &'static str, error: LockError) -> Self {
+impl FromSkipped for () {
+    fn from_skipped(function: &'static str, error: LockError, _: Seal) -> Self {
         unless_skipped(CallSite::of_function(Location::caller(), function), &error);
     }
 }
 
 impl<T> FromSkipped for Option<T> {
-    fn from_skipped(error: LockError) -> Self {
-        <()>::from_skipped(error);
-        None
-    }
-
-    fn __from_skipped_function(function: &'static str, error: LockError) -> Self {
-        <()>::__from_skipped_function(function, error);
+    fn from_skipped(function: &'static str, error: LockError, seal: Seal) -> Self {
+        <()>::from_skipped(function, error, seal);
         None
     }
 }
@@ -161,7 +148,7 @@ impl<T> FromSkipped for Option<T> {
 impl<T: Unrun, E: FromRefusal> FromSkipped for Result<T, E> {
     const IS_MUTE: bool = false;
 
-    fn from_skipped(error: LockError) -> Self {
+    fn from_skipped(_: &'static str, error: LockError, _: Seal) -> Self {
         if error.is_busy() {
             Ok(T::unrun())
         } else {

@@ -192,10 +192,6 @@ pub use request::{
 };
 pub use snapshot::{Held, Holder, RenewalState, Snapshot, WaitingTicket};
 
-#[cfg(feature = "quorum")]
-pub use self::redis::quorum;
-#[doc(hidden)]
-pub use crate::deprecated::backend::*;
 pub use crate::error::{BackendError, BackendErrorKind};
 use crate::health::Health;
 pub use crate::stored::{AttemptEnd, StoredResult};

@@ -54,7 +54,7 @@ use crate::watchdog::{Watchdog, WeakWatchdog};
 /// | Task | Methods |
 /// |---|---|
 /// | Fence your writes | [`fencing_token`] |
-/// | Run a fenced transaction | [`transaction_in`] |
+/// | Run a fenced transaction | [`transaction`] |
 /// | Detect an interrupted `once` attempt | [`was_interrupted`] |
 /// | Detect a lost lock | [`is_held`], [`remaining`], [`lost`] |
 /// | Extend or release the lock | [`extend`], [`release`] |
@@ -72,7 +72,7 @@ use crate::watchdog::{Watchdog, WeakWatchdog};
 /// [`release`]: Self::release
 /// [`remaining`]: Self::remaining
 /// [`was_interrupted`]: Self::was_interrupted
-/// [`transaction_in`]: #method.transaction_in
+/// [`transaction`]: #method.transaction
 #[derive(Clone)]
 pub struct HeldLock {
     first: KeyHold,

@@ -49,7 +49,7 @@ use crate::watchdog::Watchdog;
 /// | Task | Methods |
 /// |---|---|
 /// | Fence your writes | [`fencing_token`] |
-/// | Run a fenced transaction | [`transaction_in`] |
+/// | Run a fenced transaction | [`transaction`] |
 /// | Detect a lost lock | [`is_held`], [`remaining`], [`lost`] |
 /// | Extend or release the lock | [`extend`], [`release`], [`blocking_release`] |
 /// | Identify the lock | [`key`], [`owner_token`] |
@@ -66,7 +66,7 @@ use crate::watchdog::Watchdog;
 /// [`owner_token`]: Self::owner_token
 /// [`release`]: Self::release
 /// [`remaining`]: Self::remaining
-/// [`transaction_in`]: #method.transaction_in
+/// [`transaction`]: #method.transaction
 #[must_use = "dropping the guard releases the lock in the background"]
 pub struct LockGuard {
     lock: HeldLock,

@@ -152,30 +152,5 @@ pages! {
     review: "review",
 }
 
-/// See [the limits of a shutdown](shutdown#limits).
-pub mod shutdown_cases {}
-
-// Released programs and their docs may link to these names.
-macro_rules! moved {
-    ($($name:ident: $note:literal,)*) => {$(
-        #[doc(hidden)]
-        #[deprecated(since = "0.1.4", note = $note)]
-        pub mod $name {}
-    )*};
-}
-
-moved! {
-    cluster: "see `guide::failover`",
-    faq: "see `guide::questions`",
-    leader: "see `guide::leaders`",
-    memory: "see `guide::choosing`",
-    migrating: "see `guide::comparison`",
-    oncall: "see `guide::operating`",
-    rights: "see `guide::redis`",
-    sentinel: "see `guide::failover`",
-    sharing: "see `guide::patterns`",
-    transactions: "see `guide::edge_cases`",
-}
-
 #[cfg(test)]
 mod tests;

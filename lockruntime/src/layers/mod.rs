@@ -19,7 +19,7 @@ const ROOMS: &str = "
     call transaction within
     manager
     single_flight background attribute __private
-    report web cli testing deprecated guide __fuzzing
+    report web cli testing guide __fuzzing
 ";
 
 /// The storages in `backend`.
@@ -49,7 +49,7 @@ fn files_do_not_import_each_other_in_a_circle() {
 #[test]
 fn the_macros_files_do_not_import_each_other_in_a_circle() {
     let source = Source::read_folder("../lockmacro/src");
-    assert_no_circle(&source, ["decide/warnings", "decide/stacked_keys"]);
+    assert_no_circle(&source, ["decide/commits", "decide/mistake"]);
 }
 
 /// One known import shows that the source was understood.
@@ -92,8 +92,8 @@ fn one_file_knows_the_storages_and_they_do_not_know_each_other() {
             users.insert(file);
         }
     }
-    // the first exports the quorum, and the second is only built for the fuzzer
-    let expected = ["backend", "__fuzzing", "manager/storage"];
+    // the first is only built for the fuzzer
+    let expected = ["__fuzzing", "manager/storage"];
     assert_eq!(users, expected.map(str::to_owned).into());
 }
 

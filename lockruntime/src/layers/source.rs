@@ -43,9 +43,8 @@ impl Source {
             module
         };
         let imports = paths.iter().map(|(module, paths)| {
-            // modules only export their old names from `deprecated`
             let others = paths.iter().map(defining);
-            let others = others.filter(|other| other != module && other != "deprecated");
+            let others = others.filter(|other| other != module);
             ((*module).to_owned(), others.collect())
         });
         imports.collect()

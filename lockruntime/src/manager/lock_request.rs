@@ -49,7 +49,7 @@ use crate::telemetry::{CallSite, NO_TEMPLATE};
 /// | Get a guard | [`acquire`], [`try_acquire`], [`acquire_or_skip`], [`blocking_acquire`] |
 /// | Store and replay the result | [`once`] |
 /// | Lock in your own transaction | [`acquire_within`], [`try_acquire_within`] |
-/// | Run a fenced transaction | [`transaction_in`] |
+/// | Run a fenced transaction | [`transaction`] |
 /// | Limit the wait | [`wait`], [`max_waiters`] |
 /// | Control how long the lock is held | [`lease`], [`max_hold`], [`min_hold`], [`watchdog`] |
 /// | Share the lock | [`permits`], [`read`], [`write`], [`reentrant`] |
@@ -81,7 +81,7 @@ use crate::telemetry::{CallSite, NO_TEMPLATE};
 /// [`write`]: Self::write
 /// [`acquire_within`]: #method.acquire_within
 /// [`try_acquire_within`]: #method.try_acquire_within
-/// [`transaction_in`]: #method.transaction_in
+/// [`transaction`]: #method.transaction
 #[derive(Clone, Debug)]
 #[must_use = "a request does nothing until you call `acquire`, `try_acquire` or `run`"]
 pub struct LockRequest<'a> {

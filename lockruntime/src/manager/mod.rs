@@ -14,8 +14,6 @@ pub(crate) mod restore;
 mod results;
 mod serve;
 mod specs;
-#[cfg(feature = "sqlx-0_9")]
-mod sqlx_methods;
 mod storage;
 mod storage_settings;
 #[cfg(feature = "transaction")]

@@ -44,7 +44,7 @@ use crate::stored::{OnceCall, OnceOptions};
 /// |---|---|
 /// | Run the function, or replay its result | [`run`], [`try_run`] |
 /// | Store the result in your own transaction | [`claim_within`], [`try_claim_within`] |
-/// | Run a fenced transaction | [`transaction_in`], [`try_transaction_in`] |
+/// | Run a fenced transaction | [`transaction`], [`try_transaction`] |
 /// | Reject a reused key with different data | [`fingerprint`] |
 /// | Handle an interrupted attempt | [`on_interrupted`] |
 ///
@@ -54,8 +54,8 @@ use crate::stored::{OnceCall, OnceOptions};
 /// [`try_run`]: Self::try_run
 /// [`claim_within`]: #method.claim_within
 /// [`try_claim_within`]: #method.try_claim_within
-/// [`transaction_in`]: #method.transaction_in
-/// [`try_transaction_in`]: #method.try_transaction_in
+/// [`transaction`]: #method.transaction
+/// [`try_transaction`]: #method.try_transaction
 #[derive(Clone, Debug)]
 #[must_use = "a request does nothing until you call `run` or `try_run`"]
 pub struct OnceRequest<'a, Choice = OnInterrupted> {

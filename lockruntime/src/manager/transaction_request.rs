@@ -20,7 +20,7 @@ impl LockRequest<'_> {
     #[cfg_attr(not(feature = "sqlx-0_9"), doc = "```ignore")]
     /// # async fn example(locks: lockruntime::LockManager, db: sqlx::PgPool) -> Result<(), Box<dyn std::error::Error>> {
     /// let both = locks.lock_all(["account:7", "account:3"]);
-    /// both.transaction_in(&db, async |tx| {
+    /// both.transaction(&db, async |tx| {
     ///     sqlx::query("UPDATE account SET balance = balance - 10 WHERE id = 7").execute(&mut *tx).await?;
     ///     sqlx::query("UPDATE account SET balance = balance + 10 WHERE id = 3").execute(&mut *tx).await
     /// })
@@ -35,8 +35,8 @@ impl LockRequest<'_> {
     /// # Errors
     ///
     /// Same as [`run`](Self::run) and
-    /// [`HeldLock::transaction_in`](crate::HeldLock::transaction_in).
-    pub async fn transaction_in<D: Driver, T, E>(
+    /// [`HeldLock::transaction`](crate::HeldLock::transaction).
+    pub async fn transaction<D: Driver, T, E>(
         self,
         pool: &impl AsDatabase<D>,
         function: impl AsyncFnOnce(&mut D::Tx<'_>) -> Result<T, E>,
@@ -65,8 +65,8 @@ impl<Choice> OnceRequest<'_, Choice> {
     /// # Errors
     ///
     /// Same as [`run`](Self::run) and
-    /// [`HeldLock::transaction_in`](crate::HeldLock::transaction_in).
-    pub async fn transaction_in<D: Driver, T: Storable, E>(
+    /// [`HeldLock::transaction`](crate::HeldLock::transaction).
+    pub async fn transaction<D: Driver, T: Storable, E>(
         self,
         pool: &impl AsDatabase<D>,
         function: impl AsyncFnOnce(&mut D::Tx<'_>) -> Result<T, E>,
@@ -74,17 +74,17 @@ impl<Choice> OnceRequest<'_, Choice> {
         (self.transact(Mode::Queue, pool.database(), function)).await
     }
 
-    /// Like [`transaction_in`](Self::transaction_in), but returns [`LockError::Busy`] if the lock
+    /// Like [`transaction`](Self::transaction), but returns [`LockError::Busy`] if the lock
     /// is held or has waiters.
     ///
     /// # Cancel safety
     ///
-    /// Same as [`transaction_in`](Self::transaction_in).
+    /// Same as [`transaction`](Self::transaction).
     ///
     /// # Errors
     ///
-    /// Same as [`transaction_in`](Self::transaction_in), and [`LockError::Busy`].
-    pub async fn try_transaction_in<D: Driver, T: Storable, E>(
+    /// Same as [`transaction`](Self::transaction), and [`LockError::Busy`].
+    pub async fn try_transaction<D: Driver, T: Storable, E>(
         self,
         pool: &impl AsDatabase<D>,
         function: impl AsyncFnOnce(&mut D::Tx<'_>) -> Result<T, E>,

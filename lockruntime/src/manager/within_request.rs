@@ -11,7 +11,7 @@ use crate::error::{ConfigError, LockError};
 use crate::options::{AcquireOptions, Mode, OnInterrupted};
 use crate::stored::OnceCall;
 use crate::telemetry::CallSite;
-use crate::within::{Caller, Ending, ErrorRoute, TransactionClient, WithinCall};
+use crate::within::{Caller, Ending, TransactionClient, WithinCall};
 
 /// The outcome of [`OnceRequest::claim_within`].
 #[derive(Debug)]
@@ -64,23 +64,6 @@ impl<T: Storable> Claim<T> {
         tx: C,
     ) -> impl Future<Output = Result<(), LockError>> + use<T, M, C> {
         self.0.give_up(tx)
-    }
-
-    /// Like [`try_remove`](Self::try_remove), but it can only log its error. The claim then stays,
-    /// and blocks the key if you commit. If the claim's transaction has ended, the key stays free.
-    ///
-    /// # Panics
-    ///
-    /// Panics if it receives the error of a query that you have dropped, and that query has aborted
-    /// the transaction.
-    #[deprecated(
-        since = "0.1.3",
-        note = "use `try_remove`, which returns an error if it fails"
-    )]
-    pub async fn remove<M>(mut self, tx: impl TransactionClient<M>) {
-        self.0.error_route = ErrorRoute::Logged;
-        // the call has emitted the error as an event, which is logged
-        drop(self.0.give_up(tx).await);
     }
 }
 

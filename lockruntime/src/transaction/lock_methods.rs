@@ -34,7 +34,7 @@ impl HeldLock {
     /// # Panics
     ///
     /// Panics outside a tokio runtime with timers.
-    pub async fn transaction_in<D: Driver, T, E>(
+    pub async fn transaction<D: Driver, T, E>(
         &self,
         pool: &impl AsDatabase<D>,
         function: impl AsyncFnOnce(&mut D::Tx<'_>) -> Result<T, E>,
@@ -47,14 +47,14 @@ impl HeldLock {
 }
 
 impl LockGuard {
-    /// Runs `function` in a transaction that this lock fences; see [`HeldLock::transaction_in`].
+    /// Runs `function` in a transaction that this lock fences; see [`HeldLock::transaction`].
     ///
     #[cfg_attr(feature = "sqlx-0_9", doc = "```no_run")]
     #[cfg_attr(not(feature = "sqlx-0_9"), doc = "```ignore")]
     /// # async fn example(locks: lockruntime::LockManager, db: sqlx::PgPool) -> Result<(), Box<dyn std::error::Error>> {
     /// let guard = locks.lock("account:7").acquire().await?;
     /// let withdraw = sqlx::query("UPDATE account SET balance = balance - 10 WHERE id = 7");
-    /// guard.transaction_in(&db, async |tx| withdraw.execute(tx).await).await??;
+    /// guard.transaction(&db, async |tx| withdraw.execute(tx).await).await??;
     /// // The withdrawal has committed, so no error of the release may fail it now.
     /// drop(guard);
     /// # Ok(()) }
@@ -62,16 +62,16 @@ impl LockGuard {
     ///
     /// # Cancel safety
     ///
-    /// Same as [`HeldLock::transaction_in`].
+    /// Same as [`HeldLock::transaction`].
     ///
     /// # Errors
     ///
-    /// Same as [`HeldLock::transaction_in`].
-    pub async fn transaction_in<D: Driver, T, E>(
+    /// Same as [`HeldLock::transaction`].
+    pub async fn transaction<D: Driver, T, E>(
         &self,
         pool: &impl AsDatabase<D>,
         function: impl AsyncFnOnce(&mut D::Tx<'_>) -> Result<T, E>,
     ) -> Result<Result<T, E>, LockError> {
-        self.held_lock().transaction_in(pool, function).await
+        self.held_lock().transaction(pool, function).await
     }
 }

@@ -112,8 +112,6 @@ pub use run_to_end::{RunToEnd, RunToEndService};
 #[cfg(any(feature = "actix", feature = "axum"))]
 pub use scope::{ScopedService, WithManager};
 
-#[cfg(any(feature = "actix", feature = "axum"))]
-pub use crate::deprecated::web::*;
 #[cfg(doc)]
 use crate::error::LockError;
 pub use crate::signal::shutdown_signal;

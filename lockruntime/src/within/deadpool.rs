@@ -13,7 +13,7 @@
 //! If a call is dropped while it prepares, the next call prepares the statement again.
 
 use std::pin::pin;
-use std::sync::{Arc, Mutex};
+use std::sync::Mutex;
 
 use deadpool_postgres::{StatementCache, Transaction};
 use futures_util::FutureExt;
@@ -28,40 +28,23 @@ use super::{DriverError, LockStatement, Reply, TransactionClient};
 use crate::mutex::lock;
 use crate::transaction::drivers::tokio_postgres::failed;
 
-/// A transaction of deadpool-postgres, with the statement cache of its connection.
-///
-/// The trait isn't implemented for deadpool's own type, because a program may have done that with
-/// a marker of its own, which the compiler could then no longer infer.
-#[derive(Debug)]
-pub struct CachedTransaction<'a> {
-    pub(crate) client: &'a Client,
-    pub(crate) cache: Arc<StatementCache>,
-}
-
-impl<'a> CachedTransaction<'a> {
-    /// The client that the attribute makes of this transaction.
-    #[must_use]
-    pub fn new(tx: &'a Transaction<'_>) -> Self {
-        Self {
-            client: tx.client(),
-            cache: Arc::clone(&tx.statement_cache),
-        }
-    }
-}
-
-impl TransactionClient for CachedTransaction<'_> {
+impl TransactionClient for &Transaction<'_> {
     fn fetch_reply<'a>(&'a mut self, statement: LockStatement<'a>) -> Reply<'a, Option<Vec<u8>>> {
         let may_cache = statement.may_cache && statement.is_cache_requested;
         // a statement without parameters has nothing to plan
-        if may_cache && !statement.parameters.is_empty() && self.cache.size() > 0 {
-            Box::pin(fetch_cached(self.client, &self.cache, statement))
+        if may_cache && !statement.parameters.is_empty() && self.statement_cache.size() > 0 {
+            Box::pin(fetch_cached(
+                self.client(),
+                &self.statement_cache,
+                statement,
+            ))
         } else {
-            fetch(self.client, statement)
+            fetch(self.client(), statement)
         }
     }
 
     fn pipelined<'a>(&'a self, statement: LockStatement<'a>) -> Option<Reply<'a, Option<Vec<u8>>>> {
-        Some(fetch(self.client, statement))
+        Some(fetch(self.client(), statement))
     }
 }
 

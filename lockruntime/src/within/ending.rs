@@ -75,10 +75,6 @@ impl WithinCall {
     ) -> Result<(), LockError> {
         match self.remove(&mut tx).await {
             Ok(()) | Err(EndError::AlreadyAborted(_)) => Ok(()),
-            // A released program may call `remove` after its own rollback, which must leave the key free.
-            Err(EndError::TransactionEnded) if self.uses_savepoint() => {
-                Err(self.commit_unknown(ended_by_function()))
-            }
             Err(error) => Err(self.fail(&mut tx, NOT_REMOVED, error).await),
         }
     }

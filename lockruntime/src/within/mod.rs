@@ -67,7 +67,7 @@ mod call;
 mod client;
 mod clients;
 #[cfg(feature = "deadpool-postgres-0_15")]
-pub(crate) mod deadpool;
+mod deadpool;
 mod ending;
 mod entering;
 mod errors;

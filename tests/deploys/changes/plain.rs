@@ -95,25 +95,6 @@ async fn an_attribute_for_each_key_excludes_old_and_new_holders() {
     }
 }
 
-/// The recipe of 0.1.12, which services may still follow.
-#[distributed_lock(key = ["boleto:<id>", "slip:<id>"])]
-async fn update(id: u64, work: &Work) -> Result<(), Failure> {
-    work.run().await
-}
-
-#[tokio::test(start_paused = true)]
-async fn a_list_of_both_keys_excludes_old_and_new_holders() {
-    let call = async |version, work: &Work| match version {
-        Old => current_locks().lock("boleto:42").run(work.run()).await?,
-        Middle => update(42, work).await,
-        New => current_locks().lock("slip:42").run(work.run()).await?,
-    };
-    for case in list_cases() {
-        assert_eq!(count_holders(case, call).await, 1, "{case:?}");
-    }
-    assert_eq!(count_holders((Old, Ending::Success, New), call).await, 2);
-}
-
 // Begin key_changes.md
 #[distributed_lock(key = "scanner:v2", permits = 2, wait = "30s")]
 #[distributed_lock(key = "scanner", permits = 5, wait = "30s")]

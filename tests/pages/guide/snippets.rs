@@ -78,37 +78,6 @@ fn each_install_line_keeps_the_warnings_and_all_commands_of_lockctl() {
     }
 }
 
-/// The README of 0.1.7 taught this function, so services have copied it.
-mod readme {
-    use lockruntime::distributed_lock;
-
-    use lockruntime::LockManager;
-    use std::sync::LazyLock;
-
-    type PayError = Box<dyn std::error::Error + Send + Sync>;
-    // The names of your service and its environment prefix all keys.
-    static LOCKS: LazyLock<LockManager> =
-        LazyLock::new(|| LockManager::without_storage("billing", "prod").unwrap());
-
-    #[distributed_lock(key = "ledger:<id>", once = "24h", wait = "5s", within = tx, manager = LOCKS)]
-    async fn book(tx: &mut sqlx::PgTransaction<'_>, id: i64) -> Result<i64, PayError> {
-        let insert = sqlx::query_scalar("INSERT INTO ledger (boleto) VALUES ($1) RETURNING id");
-        Ok(insert.bind(id).fetch_one(&mut **tx).await?)
-    }
-
-    #[tokio::test]
-    async fn its_function_books_once_with_only_the_short_file() {
-        let (url, db) = super::database("readme").await;
-        tests_postgres::execute(&url, lockruntime::schema::WITHIN).await;
-        for _ in 0..2 {
-            let mut tx = db.begin().await.unwrap();
-            assert_eq!(book(&mut tx, 42).await.unwrap(), 1);
-            tx.commit().await.unwrap();
-        }
-        assert_eq!(super::rows(&db).await, [1]);
-    }
-}
-
 /// Has one account that matters. It reads, sleeps and writes, so an overlap loses an update.
 mod ledger {
     use std::cell::Cell;

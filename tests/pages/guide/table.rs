@@ -120,7 +120,6 @@ mod readme {
 
 services! {
     readme_on_actix: Service { program: "actix", ..README },
-    readme_without_serve: Service { program: "without_serve", ..README },
     readme_with_once: Service { path: "/once/{user}{id}", after_kill: (409, 1), ..BANK },
     bank: BANK,
     bank_on_actix: Service { program: "actix", ..BANK },

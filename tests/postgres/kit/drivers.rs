@@ -12,7 +12,6 @@ use diesel_async::{
     AnsiTransactionManager, AsyncConnection, AsyncPgConnection, SimpleAsyncConnection,
     TransactionManager,
 };
-use lockruntime::__private::statement_cache::CachedTransaction;
 use lockruntime::BackendErrorKind;
 use lockruntime::transaction::drivers::{DeadpoolPostgres0_15, Sqlx0_8, Sqlx0_9};
 use lockruntime::transaction::{AsDatabase, Connection, Database, Driver, DriverError, Reply};
@@ -144,7 +143,7 @@ impl TransactionClient for &mut Tx<'_> {
                 Tx::Sqlx09(open) => Sqlx0_9::tx(open).fetch_reply(statement).await,
                 Tx::Sqlx08(open) => Sqlx0_8::tx(open).fetch_reply(statement).await,
                 Tx::TokioPostgres(open) => {
-                    CachedTransaction::new(DeadpoolPostgres0_15::tx(open))
+                    (&*DeadpoolPostgres0_15::tx(open))
                         .fetch_reply(statement)
                         .await
                 }

@@ -175,7 +175,7 @@ impl Rival {
             }
             Way::Transaction(locks) => {
                 let once = locks.lock(key).once(DAY);
-                let call = once.transaction_in(&self.deadpool, async |tx| {
+                let call = once.transaction(&self.deadpool, async |tx| {
                     book_with_tokio_postgres(tx, key, pause).await
                 });
                 Ok(call.await??.value)

@@ -6,7 +6,6 @@ use diesel_async::{
 };
 use futures_util::future::BoxFuture;
 use futures_util::{FutureExt, TryFutureExt};
-use lockruntime::__private::statement_cache::CachedTransaction;
 use lockruntime::transaction::Driver;
 use lockruntime::transaction::drivers::{DeadpoolPostgres0_15, Sqlx0_8, Sqlx0_9};
 use lockruntime::within::{LockStatement, Reply, TransactionClient};
@@ -72,7 +71,7 @@ macro_rules! lent {
 lent!(
     &mut sqlx::PgConnection,
     &mut sqlx_0_8::PgConnection,
-    CachedTransaction<'_>,
+    &deadpool_postgres::Transaction<'_>,
     &mut AsyncPgConnection
 );
 
@@ -86,7 +85,7 @@ impl TransactionClient for &mut (dyn Client + '_) {
     }
 
     fn pipelined<'a>(&'a self, statement: LockStatement<'a>) -> Option<Reply<'a, Option<Vec<u8>>>> {
-        let tx = CachedTransaction::new(self.as_shared()?);
+        let tx = self.as_shared()?;
         Some(Box::pin(async move {
             tx.pipelined(statement)
                 .expect("tokio-postgres has a pipeline")
@@ -193,7 +192,7 @@ impl Client for deadpool_postgres::Transaction<'_> {
         true
     }
     fn lend(&mut self) -> Box<dyn Lent + '_> {
-        Box::new(CachedTransaction::new(self))
+        Box::new(&*self)
     }
     fn as_shared(&self) -> Option<&deadpool_postgres::Transaction<'_>> {
         Some(self)
@@ -230,7 +229,7 @@ impl Client for &deadpool_postgres::Transaction<'_> {
         true
     }
     fn lend(&mut self) -> Box<dyn Lent + '_> {
-        Box::new(CachedTransaction::new(self))
+        Box::new(*self)
     }
     fn as_shared(&self) -> Option<&deadpool_postgres::Transaction<'_>> {
         Some(self)

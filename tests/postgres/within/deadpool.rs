@@ -141,7 +141,7 @@ async fn an_error_of_the_prepare_is_the_one_that_the_caller_gets() {
 }
 
 #[tokio::test]
-async fn the_cache_is_found_behind_fields_and_deref_but_not_behind_a_call() {
+async fn the_cache_is_found_behind_fields_deref_and_calls() {
     let bank = opt_in(Bank::new());
     macro_rules! check {
         ($tx:ident: $type:ty = $value:expr, $within:expr, $cached:literal) => {{
@@ -166,7 +166,7 @@ async fn the_cache_is_found_behind_fields_and_deref_but_not_behind_a_call() {
     check!(tx: &Arc<Box<Transaction<'_>>> = &Arc::new(Box::new(tx)), tx, 2);
     check!(tx: MutexGuard<'_, Transaction<'_>> = Mutex::new(tx).lock().await, tx, 2);
     check!(tx: &Transaction<'_> = &tx, &**tx, 1);
-    check!(tx: &Mutex<Transaction<'_>> = &Mutex::new(tx), tx.lock().await, 1);
+    check!(tx: &Mutex<Transaction<'_>> = &Mutex::new(tx), tx.lock().await, 2);
 }
 
 #[tokio::test]

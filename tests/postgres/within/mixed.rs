@@ -29,7 +29,7 @@ on_each_driver! {
         locks.lock(&bank.key).acquire_within(&mut tx).await.unwrap();
         let (others, patient) = (bank.forgetful(), bank.db.database().evict(false));
         let call = others.lock(&bank.key).lease(timing::lease()).wait(timing::lease() / 2);
-        let blocked = call.transaction_in(&patient, async |tx| tx.book(&bank.key).await).await;
+        let blocked = call.transaction(&patient, async |tx| tx.book(&bank.key).await).await;
         assert!(matches!(blocked, Err(LockError::WaitTimedOut { .. })), "{blocked:?}");
         commit(tx).await;
     }
@@ -41,7 +41,7 @@ on_each_driver! {
             let key = format!("{}-{fault:?}-{sql}", bank.key);
             let (guard, (proxy, db)) = (bank.locks.lock(&key).acquire().await.unwrap(), bank.breaking(fault).await);
             proxy.hold(true);
-            let (paid, ()) = tokio::join!(guard.transaction_in(&db, async |tx| tx.book(&key).await), async {
+            let (paid, ()) = tokio::join!(guard.transaction(&db, async |tx| tx.book(&key).await), async {
                 proxy.struck().await;
                 begin!(tx, &bank.db);
                 assert_eq!(pay(&locks, &mut tx, &key, sql).await.is_ok(), sql.is_empty());
@@ -92,13 +92,10 @@ async fn an_old_holder_stays_fenced_after_a_call_with_within() {
 async fn a_function_with_transaction_can_pass_its_transaction_to_one_with_within() {
     let bank = Bank::new();
     for commits in [false, true] {
-        let outer = bank
-            .locks
-            .lock("order")
-            .transaction_in(&bank.db, async |tx| {
-                let receipt = pay(&bank.locks, tx, &bank.key, "").await?;
-                commits.then_some(receipt).ok_or(Failure::Declined)
-            });
+        let outer = bank.locks.lock("order").transaction(&bank.db, async |tx| {
+            let receipt = pay(&bank.locks, tx, &bank.key, "").await?;
+            commits.then_some(receipt).ok_or(Failure::Declined)
+        });
         assert_eq!(Vec::from_iter(outer.await.unwrap()), bank.receipts().await);
     }
 }

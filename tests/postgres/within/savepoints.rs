@@ -5,13 +5,13 @@ use std::panic::AssertUnwindSafe;
 use deadpool_postgres::tokio_postgres::Transaction;
 use futures_util::FutureExt;
 use lockruntime::transaction::Connection;
-use lockruntime::{Claimed, LockError, LockManager, distributed_lock};
+use lockruntime::{LockError, LockManager, distributed_lock};
 use sqlx::PgConnection;
 use tests_postgres::{Kind, Pool, ROLE, Tx};
 
+use super::commit;
 use super::ended::{drop_a_begin, drop_a_failing_query, on_sqlx};
-use super::{commit, request};
-use crate::bank::{Bank, DAY};
+use crate::bank::Bank;
 
 #[distributed_lock(key = "<key>", mode = "skip", within = tx, manager = locks)]
 async fn refresh(locks: &LockManager, tx: &mut Tx<'_>, key: &str) -> Option<()> {
@@ -192,51 +192,6 @@ async fn a_skipped_call_only_panics_if_it_alone_knows_that_writes_are_lost() {
     let ends = sqlx::raw_sql("SELECT pg_terminate_backend(pg_backend_pid())");
     ends.execute(&mut *tx).await.unwrap_err();
     assert!(!panics(&mut tx).await, "the connection is broken");
-}
-
-#[tokio::test]
-#[expect(deprecated, reason = "released programs call it")]
-async fn remove_gives_the_claim_up_and_keeps_the_transaction_if_it_fails() {
-    for fails in [false, true] {
-        let bank = Bank::new();
-        let locks = bank.without_storage();
-        begin!(tx, &bank.db);
-        let once = locks.lock(&bank.key).once(DAY);
-        let Claimed::<i64>::New(claim) = once.claim_within(&mut tx).await.unwrap() else {
-            panic!("it is stored")
-        };
-        let receipt = tx.book(&bank.key).await.unwrap();
-        if fails {
-            tx.run("SET TRANSACTION READ ONLY").await.unwrap();
-        }
-        claim.remove(&mut tx).await;
-        commit(tx).await;
-        assert_eq!(
-            (bank.receipts().await, bank.events("failed")),
-            (vec![receipt], fails.into())
-        );
-        assert_eq!(
-            request(&locks, &bank.pool_of(ROLE), &bank.key)
-                .await
-                .is_err(),
-            fails
-        );
-    }
-}
-
-#[tokio::test]
-#[expect(deprecated, reason = "released programs call it")]
-async fn remove_after_a_rollback_leaves_the_key_free() {
-    let (bank, db) = on_sqlx();
-    let (locks, mut connection) = (bank.without_storage(), db.acquire().await.unwrap());
-    let mut tx = sqlx::Connection::begin(&mut *connection).await.unwrap();
-    let once = locks.lock(&bank.key).once(DAY);
-    let Claimed::<i64>::New(claim) = once.claim_within(&mut tx).await.unwrap() else {
-        panic!("it is stored")
-    };
-    tx.rollback().await.unwrap();
-    claim.remove(&mut *connection).await;
-    request(&locks, &bank.db, &bank.key).await.unwrap();
 }
 
 #[tokio::test]

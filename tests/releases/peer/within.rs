@@ -82,7 +82,10 @@ pub(crate) async fn claim(manager: &LockManager, id: &str, ending: &str) -> Valu
     };
     match ending {
         "drop" => drop(claim),
-        "remove" => claim.try_remove(&mut tx).await.expect("an open transaction"),
+        "remove" => claim
+            .try_remove(&mut tx)
+            .await
+            .expect("an open transaction"),
         _ => panic!("neither drop nor remove: {ending}"),
     }
     tx.commit().await.expect("a commit");

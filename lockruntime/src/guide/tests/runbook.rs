@@ -7,19 +7,6 @@ use super::{anchors, code_spans, files_in, in_crate, links, read, table_rows};
 const RUNBOOK: &str = include_str!("../../docs/operating.md");
 const RULES: &str = "../examples/ops/prometheus-alerts.yml";
 
-/// The anchors in the alert rules of 0.1.18, which users have copied, each with words of its steps.
-const RELEASED_ANCHORS: [(&str, &str); 9] = [
-    ("a-function-was-cancelled", "had already done"),
-    ("a-job-misses-a-period", "lockctl show"),
-    ("a-payment-with-an-unknown-outcome", "lockctl resolve"),
-    ("calls-fail-for-all-keys", "lockctl doctor"),
-    ("calls-for-one-key-time-out", "lockctl show"),
-    ("no-leader-is-working", "lockctl show"),
-    ("the-backend-is-slow", "max_waiters"),
-    ("two-instances-lead", "lockruntime_leading"),
-    ("two-keys-stay-locked", "lockctl show"),
-];
-
 fn find_section(anchor: &str) -> &'static str {
     let has_anchor = |section: &&str| anchors(&format!("## {section}"))[0] == anchor;
     let section = RUNBOOK.split("\n## ").skip(1).find(has_anchor);
@@ -91,13 +78,6 @@ fn the_library_contains_the_words_that_the_index_quotes() {
 }
 
 #[test]
-fn the_anchors_of_released_alert_rules_lead_to_their_steps() {
-    for (anchor, words) in RELEASED_ANCHORS {
-        assert!(find_section(anchor).contains(words), "{anchor}");
-    }
-}
-
-#[test]
 fn every_anchor_in_todays_alert_rules_exists() {
     let known = anchors(RUNBOOK);
     for rest in read(RULES).split("operating.md#").skip(1) {
@@ -106,7 +86,6 @@ fn every_anchor_in_todays_alert_rules_exists() {
     }
 }
 
-/// Running instances of 0.1.18 quote this heading too, so it can't change.
 #[test]
 fn the_heading_that_the_warning_quotes_leads_to_the_steps_for_two_masters() {
     let heading = "The name leads to another master";

@@ -157,7 +157,7 @@ impl Attempt {
         let once = lock.once(self.settings.keep).in_middleware();
         // the recording has limited the body
         let once = once.largest_value(usize::MAX);
-        once.on_interrupted(crate::OnInterrupted::Run)
+        once.on_interrupted(crate::options::OnInterrupted::Run)
     }
 
     /// Waits for the request that holds the key. `None` if that stores nothing in time, or if the

@@ -24,7 +24,6 @@ pub(crate) async fn run_recipe(locks: LockManager) {
     wait_while_set("gate").await;
     match &*std::env::var("RECIPE").unwrap() {
         "job" => schedule(locks).await,
-        "old_job" => crate::old_job::schedule(locks).await,
         "consumer" => consume(locks).await.unwrap(),
         "leader" => lead_in_steps(locks).await,
         "term" => lead_in_terms(locks, Db).await,

@@ -13,7 +13,6 @@ mod elections;
 #[path = "../code/is_outage.rs"]
 mod is_outage;
 mod ledger;
-mod old_job;
 mod on_actix;
 mod on_axum;
 mod payments;
@@ -23,7 +22,6 @@ mod steps;
 mod transfers;
 mod within;
 mod within_after_readme;
-mod without_serve;
 mod worker;
 
 type Outcome = Result<(), Box<dyn std::error::Error>>;
@@ -38,7 +36,6 @@ fn main() -> Outcome {
         Some("readme_once") => on_axum::run(|_| axum::Router::new(), readme::once::pay),
         Some("axum") => on_axum::run(routes::for_axum, on_axum::pay),
         Some("actix") => on_actix::run(routes::for_actix),
-        Some("without_serve") => without_serve::main(),
         Some("within") => within::main(),
         Some("within_after_readme") => within_after_readme::main(),
         Some("scaled_axum") => {

@@ -10,8 +10,6 @@
     reason = "only generated code calls these, and the receiver ranks them"
 )]
 
-pub mod statement_cache;
-
 use std::marker::PhantomData;
 use std::ops::{Deref, DerefMut};
 
