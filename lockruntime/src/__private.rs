@@ -4,6 +4,7 @@ pub use std::any::type_name_of_val;
 pub use std::boxed::Box;
 pub use std::clone::Clone;
 pub use std::convert::Infallible;
+pub use std::marker::PhantomData;
 pub use std::option::Option::{None, Some};
 pub use std::primitive::{bool, u32};
 pub use std::result::Result::{Err, Ok};
@@ -27,7 +28,8 @@ pub use crate::attribute::web_feature::Outcome;
 #[cfg(feature = "transaction")]
 pub use crate::attribute::within::{Lend, ending, replay_within, run_within};
 pub use crate::call::once::{
-    Actix, Axum, OnceOutput, complete, hidden, responding, responding_or, stored,
+    Actix, Axum, OnceOutput, complete, hidden, responding, responding_ok, responding_ok_or,
+    responding_or, stored,
 };
 use crate::call::once::{Format, replayed};
 use crate::call::run::{AwaitedCall, BackgroundCall, Run, RunInBackground};

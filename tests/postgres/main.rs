@@ -28,6 +28,7 @@ mod outcomes;
 mod pages;
 mod pauses;
 mod pool;
+mod refusals;
 mod schema;
 mod server;
 mod settings;

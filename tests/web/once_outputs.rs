@@ -1,4 +1,5 @@
 //! `once` takes what handlers return. The second call gets the same response, and a status that invites a retry counts as an error.
+//! Without a `Result`, so does any status from 400 on.
 
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
@@ -99,15 +100,15 @@ mod axum {
     async fn all_forms() {
         check!(json, 200 => 1);
         check!(status_with_json, 201 => 1, 402 => 1, 429 => 2, 502 => 2);
-        check!(bare_json, 201 => 1, 502 => 2);
-        check!(text, 201 => 1, 502 => 2);
-        check!(alone, 204 => 1, 502 => 2);
-        check!(alone_in_result, 204 => 1, 502 => 2);
-        check!(whole, 201 => 1, 409 => 2, 502 => 2);
+        check!(bare_json, 201 => 1, 402 => 2, 502 => 2);
+        check!(text, 201 => 1, 303 => 1, 400 => 2, 502 => 2);
+        check!(alone, 204 => 1, 403 => 2, 502 => 2);
+        check!(alone_in_result, 204 => 1, 403 => 1, 502 => 2);
+        check!(whole, 201 => 1, 404 => 2, 409 => 2, 502 => 2);
         check!(streamed, 200 => 1, 502 => 2);
-        check!(opaque, 201 => 1, 502 => 2);
+        check!(opaque, 201 => 1, 402 => 2, 502 => 2);
         check!(opaque_or_else, 201 => 1);
-        check!(opaque_in_result, 201 => 1, 502 => 2);
+        check!(opaque_in_result, 201 => 1, 402 => 1, 502 => 2);
         check!(opaque_value, 200 => 1);
     }
 
@@ -178,11 +179,11 @@ mod actix {
     async fn every_form_of_response_is_replayed() {
         check!(json, 200 => 1);
         check!(json_with_status, 201 => 1, 502 => 2);
-        check!(whole, 201 => 1, 429 => 2, 502 => 2);
+        check!(whole, 201 => 1, 404 => 2, 429 => 2, 502 => 2);
         check!(whole_in_result, 201 => 1, 502 => 2);
-        check!(alone, 204 => 1, 502 => 2);
-        check!(opaque, 201 => 1, 502 => 2);
-        check!(opaque_in_result, 201 => 1, 502 => 2);
+        check!(alone, 204 => 1, 403 => 2, 502 => 2);
+        check!(opaque, 201 => 1, 402 => 2, 502 => 2);
+        check!(opaque_in_result, 201 => 1, 402 => 1, 502 => 2);
     }
 
     struct Path;

@@ -45,7 +45,13 @@ impl OpaqueResponse {
     /// A statement that has to come before the arguments move into the function's body.
     pub(crate) fn prepared(&self) -> TokenStream {
         let framework = &self.framework;
-        quote_spanned!(Span::mixed_site()=> #[allow(clippy::used_underscore_binding)] let __lockruntime_framework = #framework;)
+        let chosen = self.in_result.then(|| {
+            quote_spanned!(self.span=> let __lockruntime_chosen = __lockruntime_private::PhantomData;)
+        });
+        quote_spanned! {Span::mixed_site()=>
+            #[allow(clippy::used_underscore_binding)] let __lockruntime_framework = #framework;
+            #chosen
+        }
     }
 
     /// The future of the function's body, with the converted output.
@@ -55,14 +61,15 @@ impl OpaqueResponse {
         }
         quote_spanned! {self.span=> {
             let __lockruntime_function = #body;
-            __lockruntime_private::hidden(&__lockruntime_function).responding(&__lockruntime_framework, __lockruntime_function)
+            __lockruntime_private::hidden(&__lockruntime_framework, &__lockruntime_function).conversion(__lockruntime_chosen);
+            __lockruntime_private::responding_ok(__lockruntime_chosen, &__lockruntime_framework, __lockruntime_function)
         }}
     }
 
     /// The closure of `or_else`, with the converted output.
     pub(crate) fn or_else(&self, or_else: TokenStream) -> TokenStream {
         if self.in_result {
-            return or_else;
+            return quote_spanned!(self.span=> __lockruntime_private::responding_ok_or(__lockruntime_chosen, &__lockruntime_framework, #or_else));
         }
         quote_spanned!(self.span=> __lockruntime_private::responding_or(&__lockruntime_framework, #or_else))
     }

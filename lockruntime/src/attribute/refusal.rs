@@ -22,11 +22,10 @@ use crate::telemetry::{self, CallSite};
 #[diagnostic::on_unimplemented(
     message = "a locked function must be able to return a `LockError`, but `{Self}` can't hold one",
     label = "can't hold a `LockError`",
-    note = "in a web handler without `once`, `within` or `transaction`, keep the body, and write \
+    note = "in a web handler without `within` or `transaction`, keep the body, and write \
             `-> impl IntoResponse` (axum) or `-> impl Responder` (actix-web)",
     note = "otherwise, return `Result<T, E>` where `E: From<lockruntime::LockError>`, or convert \
-            the error with `or_else`. With `once`, return failures as `Err`, because a response \
-            such as a declined card's 402 is stored"
+            the error with `or_else`"
 )]
 pub trait FromLockError {
     /// Converts the error to a return value.
@@ -61,8 +60,7 @@ impl<T, E: FromRefusal> FromLockError for Result<T, E> {
     note = "if the type is yours, add `impl From<lockruntime::LockError>` for it; otherwise, add \
             `or_else = |error| Err(…)` to the attribute. In skip mode, `or_else` also gets \
             skipped calls, so check `error.is_busy()`",
-    note = "don't send the error's `Display` text to a client, because it can contain the key and \
-            the backend's address"
+    note = "don't send the error's `Display` text to a client, because it contains the key"
 )]
 #[cfg_attr(
     feature = "axum",

@@ -1,42 +1,84 @@
 //! Values as JSON, so that a value comes back as it was, or not at all.
 //!
-//! JSON has one `null` for `None`, `Some(None)`, `Some(())` and numbers that aren't finite. So [`write`] counts the parts of a value that
-//! this hides. If there are any, it reads the value back, and refuses it unless the count is the same.
+//! A value can change on its way through JSON, which has one `null` for `None`, `Some(None)`,
+//! `Some(())` and numbers that aren't finite. Its type can also drop a field when it is read. So
+//! [`write`] reads the value back, and refuses it unless the copy has the same [`Digest`].
 //!
 //! `Some(())` is the usual value with `mode = "skip"`, so a value that is `null` as a whole is kept: it has one space in front for each
 //! `Some`. Older versions ignore the spaces.
 
-use serde::de::{DeserializeOwned, Deserializer, Visitor};
-use serde::ser::{self, Error as _, Serialize, Serializer};
+use serde::de::{Deserialize, DeserializeOwned, Deserializer, Visitor};
+use serde::ser::{Error as _, Serialize};
 use serde_json::{Error, Result};
 
+use super::digest::Digest;
+use crate::stored::LARGEST_VALUE;
+
 pub(super) fn write<T: Serialize + DeserializeOwned>(value: &T) -> Result<Vec<u8>> {
-    let mut json = serde_json::to_vec(value)?;
-    let count = hidden(value)?;
-    if count > 0 {
-        if json == b"null" {
-            json.splice(..0, std::iter::repeat_n(b' ', count));
-        }
-        if hidden(&read::<T>(&json)?)? != count {
-            return Err(Error::custom(
-                "this value can't be represented unambiguously in JSON",
-            ));
-        }
+    let (json, digest) = serialize(value)?;
+    // Such a value isn't stored anyway.
+    if json.len() > LARGEST_VALUE {
+        return Ok(json);
+    }
+    let is_faithful = match read::<T>(&json) {
+        Ok(copy) => Digest::of(&copy)? == digest,
+        // Replays fail until a deploy corrects the type, which can then read this JSON.
+        Err(_) => digest.hidden == 0,
+    };
+    if !is_faithful {
+        return Err(Error::custom(
+            "this value can't be represented unambiguously in JSON, so it reads back as another",
+        ));
     }
     Ok(json)
 }
 
-pub(super) fn read<T: DeserializeOwned>(json: &[u8]) -> Result<T> {
-    match json.strip_suffix(b"null") {
-        Some(spaces @ [b' ', ..]) if spaces.trim_ascii().is_empty() => {
-            T::deserialize(Somes(spaces.len()))
-        }
-        _ => serde_json::from_slice(json),
+/// The JSON of a value that may contain references, if [`read_without_lending`] returns it unchanged.
+pub(super) fn write_if_readable<T: Serialize + Deserialize<'static>>(value: &T) -> Option<Vec<u8>> {
+    let (json, digest) = serialize(value).ok()?;
+    let copy: T = read_without_lending(&json).ok()?;
+    (Digest::of(&copy).ok()? == digest).then_some(json)
+}
+
+fn serialize<T: Serialize>(value: &T) -> Result<(Vec<u8>, Digest)> {
+    let mut json = serde_json::to_vec(value)?;
+    let digest = Digest::of(value)?;
+    if json == b"null" {
+        json.splice(..0, std::iter::repeat_n(b' ', digest.hidden));
     }
+    Ok((json, digest))
+}
+
+pub(super) fn read<T: DeserializeOwned>(json: &[u8]) -> Result<T> {
+    match Somes::of(json) {
+        Some(somes) => T::deserialize(somes),
+        None => serde_json::from_slice(json),
+    }
+}
+
+/// Like [`read`], for any type that can be deserialized. It fails at a part such as a `&str`.
+pub(crate) fn read_without_lending<T: Deserialize<'static>>(json: &[u8]) -> Result<T> {
+    if let Some(somes) = Somes::of(json) {
+        return T::deserialize(somes);
+    }
+    let mut deserializer = serde_json::Deserializer::from_reader(json);
+    let value = T::deserialize(&mut deserializer)?;
+    deserializer.end()?;
+    Ok(value)
 }
 
 /// `null` inside of this many `Some`.
 struct Somes(usize);
+
+impl Somes {
+    #[inline]
+    fn of(json: &[u8]) -> Option<Self> {
+        match json.strip_suffix(b"null") {
+            Some(spaces @ [b' ', ..]) if spaces.trim_ascii().is_empty() => Some(Self(spaces.len())),
+            _ => None,
+        }
+    }
+}
 
 impl<'de> Deserializer<'de> for Somes {
     type Error = Error;
@@ -62,120 +104,9 @@ impl<'de> Deserializer<'de> for Somes {
     }
 }
 
-/// How many parts of the value JSON hides in a `null`.
-fn hidden<T: Serialize>(value: &T) -> Result<usize> {
-    let mut count = Hidden(0);
-    value.serialize(&mut count)?;
-    Ok(count.0)
-}
-
-/// Counts what JSON hides. Each method returns whether its value is written as `null`.
-struct Hidden(usize);
-
-impl Hidden {
-    fn count(&mut self, hidden: bool) -> bool {
-        self.0 += usize::from(hidden);
-        hidden
-    }
-}
-
-macro_rules! plain {
-    ($is_null:literal: $($method:ident($($argument:ty),*))*) => {
-        $(fn $method(self, $(_: $argument),*) -> Result<bool> {
-            Ok($is_null)
-        })*
-    };
-}
-
-macro_rules! compound {
-    ($($kind:ident: $method:ident($($argument:ty),*))*) => {
-        $(type $kind = Self;
-
-        fn $method(self, $(_: $argument),*) -> Result<Self> {
-            Ok(self)
-        })*
-    };
-}
-
-impl Serializer for &mut Hidden {
-    type Ok = bool;
-    type Error = Error;
-
-    plain! { true: serialize_none() serialize_unit() serialize_unit_struct(&'static str) }
-    plain! { false:
-        serialize_bool(bool) serialize_char(char) serialize_str(&str) serialize_bytes(&[u8])
-        serialize_i8(i8) serialize_i16(i16) serialize_i32(i32) serialize_i64(i64) serialize_i128(i128)
-        serialize_u8(u8) serialize_u16(u16) serialize_u32(u32) serialize_u64(u64) serialize_u128(u128)
-        serialize_unit_variant(&'static str, u32, &'static str)
-    }
-    compound! {
-        SerializeSeq: serialize_seq(Option<usize>)
-        SerializeTuple: serialize_tuple(usize)
-        SerializeTupleStruct: serialize_tuple_struct(&'static str, usize)
-        SerializeTupleVariant: serialize_tuple_variant(&'static str, u32, &'static str, usize)
-        SerializeMap: serialize_map(Option<usize>)
-        SerializeStruct: serialize_struct(&'static str, usize)
-        SerializeStructVariant: serialize_struct_variant(&'static str, u32, &'static str, usize)
-    }
-
-    fn serialize_f32(self, number: f32) -> Result<bool> {
-        self.serialize_f64(number.into())
-    }
-
-    fn serialize_f64(self, number: f64) -> Result<bool> {
-        Ok(self.count(!number.is_finite()))
-    }
-
-    fn serialize_some<T: Serialize + ?Sized>(self, value: &T) -> Result<bool> {
-        let is_null = value.serialize(&mut *self)?;
-        Ok(self.count(is_null))
-    }
-
-    fn serialize_newtype_struct<T: Serialize + ?Sized>(self, _: &str, value: &T) -> Result<bool> {
-        value.serialize(self)
-    }
-
-    fn serialize_newtype_variant<T: Serialize + ?Sized>(
-        self,
-        _: &str,
-        _: u32,
-        _: &str,
-        value: &T,
-    ) -> Result<bool> {
-        value.serialize(self).and(Ok(false))
-    }
-}
-
-macro_rules! parts {
-    ($($kind:ident: $($method:ident($($name:ty)?))+;)*) => {
-        $(impl ser::$kind for &mut Hidden {
-            type Ok = bool;
-            type Error = Error;
-
-            $(fn $method<T: Serialize + ?Sized>(&mut self, $(_: $name,)? part: &T) -> Result<()> {
-                part.serialize(&mut **self).map(drop)
-            })+
-
-            fn end(self) -> Result<bool> {
-                Ok(false)
-            }
-        })*
-    };
-}
-
-parts! {
-    SerializeSeq: serialize_element();
-    SerializeTuple: serialize_element();
-    SerializeTupleStruct: serialize_field();
-    SerializeTupleVariant: serialize_field();
-    SerializeMap: serialize_key() serialize_value();
-    SerializeStruct: serialize_field(&'static str);
-    SerializeStructVariant: serialize_field(&'static str);
-}
-
 #[cfg(test)]
 mod tests {
-    use std::collections::BTreeMap;
+    use std::collections::{BTreeMap, HashMap, HashSet};
     use std::fmt::Debug;
 
     use serde::{Deserialize, Serialize};
@@ -217,6 +148,71 @@ mod tests {
             assert!(write(&Some(number)).is_err());
             assert!(write(&vec![Some(number)]).is_err());
         }
+    }
+
+    #[derive(Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+    struct Model {
+        #[serde(skip_deserializing)]
+        id: u64,
+        cents: u64,
+    }
+
+    #[test]
+    fn a_value_that_loses_a_field_when_it_is_read_is_refused() {
+        let model = |id| Model { id, cents: 990 };
+        assert!(write(&model(7)).is_err());
+        assert!(write(&HashMap::from([(1, vec![model(0), model(7)])])).is_err());
+        comes_back(&model(0));
+    }
+
+    #[test]
+    fn a_value_whose_fields_change_places_is_refused() {
+        #[derive(Serialize, Deserialize)]
+        struct Transfer {
+            #[serde(rename(deserialize = "to"))]
+            from: u8,
+            #[serde(rename(deserialize = "from"))]
+            to: u8,
+        }
+        assert!(write(&Transfer { from: 1, to: 2 }).is_err());
+    }
+
+    #[test]
+    fn a_value_that_is_read_as_another_variant_is_refused() {
+        #[derive(Serialize, Deserialize)]
+        struct Charge(u8);
+        #[derive(Serialize, Deserialize)]
+        struct Refund(u8);
+        #[derive(Serialize, Deserialize)]
+        #[serde(untagged)]
+        enum Booking {
+            Charge(Charge),
+            Refund(Refund),
+        }
+        assert!(write(&Booking::Charge(Charge(1))).is_ok());
+        assert!(write(&Booking::Refund(Refund(1))).is_err());
+    }
+
+    #[test]
+    fn sets_and_maps_come_back_in_any_order() {
+        let set = |start: u32| (start..start + 50).collect::<HashSet<_>>();
+        let sets: HashMap<_, _> = (0..50).map(|key| (key, set(key))).collect();
+        comes_back(&sets);
+    }
+
+    #[test]
+    fn a_value_that_its_type_cannot_read_is_kept_for_a_corrected_type() {
+        #[derive(Serialize, Deserialize)]
+        struct User {
+            id: u8,
+            #[serde(skip_serializing)]
+            _password: String,
+        }
+        let user = User {
+            id: 1,
+            _password: String::new(),
+        };
+        assert_eq!(write(&user).unwrap(), br#"{"id":1}"#);
     }
 
     #[test]

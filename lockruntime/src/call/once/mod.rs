@@ -1,8 +1,10 @@
 //! Functions that run once: their values are stored, and later calls return them.
 
 mod attempt;
+mod digest;
 mod effect;
 mod json;
+mod opaque;
 mod output;
 
 use std::future::Future;
@@ -14,6 +16,9 @@ pub(crate) use attempt::Attempt;
 #[cfg(any(feature = "actix", feature = "axum"))]
 pub(crate) use attempt::Responded;
 pub use effect::{StartedEffect, start_effect};
+#[cfg(any(feature = "actix", feature = "axum"))]
+pub(crate) use json::read_without_lending;
+pub use opaque::*;
 pub use output::*;
 
 /// Runs the function, unless its call refuses to. If it succeeds, its lock is released together with its value.
@@ -24,7 +29,7 @@ pub async fn stored<R, F: Future<Output = R>>(
 ) -> Result<R, LockError> {
     let attempt = Attempt::begin(call)?;
     let output = attempt.around(function).await;
-    match (format.write)(&output) {
+    match (format.write)(&output, StoredIn::Backend) {
         Some(json) => attempt.succeed(json.ok()),
         None => attempt.fail(),
     }
@@ -52,9 +57,10 @@ pub(crate) fn replay<R>(format: Format<R>, error: LockError) -> Result<R, LockEr
              `#[serde(default)]`)",
             std::any::type_name::<R>()
         ),
-        None => "the value was too large to store, or JSON can't represent it, or the key was \
-                 resolved without one, or the function's writes were committed before it \
-                 finished, in which case its work may be incomplete"
+        None => "the value was too large to store, or JSON can't represent it, or it reads back \
+                 as another (as with `#[serde(skip_deserializing)]`), or the key was resolved \
+                 without one, or the function's writes were committed before it finished, in \
+                 which case its work may be incomplete"
             .to_owned(),
     };
     // With `copy_results`, a call can't tell the backend's copy from a value that is only there.

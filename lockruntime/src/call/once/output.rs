@@ -5,14 +5,11 @@
 
 use std::future::Future;
 use std::marker::PhantomData;
-use std::ops::Deref;
 
-use futures_util::FutureExt;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::json;
-use crate::error::LockError;
 use crate::stored::LARGEST_VALUE;
 
 /// The return type of a function with `once`: `Result<T, E>`, or `()` with `mode = "skip"`. The
@@ -45,6 +42,10 @@ pub trait OnceOutput<Kind = Value<Plain>>: Sized {
 /// A value that `once` can store. Its type must implement `serde::Serialize` and
 /// `serde::Deserialize`, and must not borrow data. With the `axum` and `actix` features, you can
 /// also store such a value in `Json`, a status, or a status with a value.
+///
+/// The first call reads the value's JSON back. If that gives another value, as with a
+/// `#[serde(skip_deserializing)]` field, only the success is stored, and later calls return
+/// [`NoResult`](crate::LockError::NoResult).
 #[cfg_attr(
     not(feature = "axum"),
     diagnostic::on_unimplemented(
@@ -77,6 +78,15 @@ pub trait Storable<Kind = Plain>: Sized {
 /// A value in JSON. `None` if it stands for an error, which isn't stored.
 pub(crate) type Written = Option<serde_json::Result<Vec<u8>>>;
 
+/// Where a result goes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum StoredIn {
+    Backend,
+    /// It commits with the function's rows, with `within` or `transaction`.
+    #[cfg(feature = "transaction")]
+    Transaction,
+}
+
 /// The kind of the types with `Serialize`.
 #[derive(Debug)]
 pub struct Plain;
@@ -88,7 +98,7 @@ pub struct Value<Kind>(Kind);
 /// How a function's output is stored. The attribute's code takes it from the trait once, so that a missing trait is reported once.
 #[derive(Debug)]
 pub struct Format<R> {
-    pub(crate) write: fn(&R) -> Written,
+    pub(crate) write: fn(&R, StoredIn) -> Written,
     /// What a call returns if this value is stored.
     pub(crate) read: fn(&[u8]) -> serde_json::Result<R>,
     /// Whether an output that isn't stored still tells its client of a success, as a stream of events does.
@@ -113,7 +123,7 @@ impl<R> Format<R> {
     /// `None` if the output is a failure. Otherwise its value in JSON, if that can be stored.
     #[cfg(feature = "transaction")]
     pub(crate) fn success(&self, output: &R) -> Option<Option<Vec<u8>>> {
-        let json = (self.write)(output).map(Result::ok);
+        let json = (self.write)(output, StoredIn::Transaction).map(Result::ok);
         json.or_else(|| (self.succeeds)(output).then_some(None))
     }
 
@@ -122,13 +132,12 @@ impl<R> Format<R> {
     where
         R: Storable<K>,
     {
-        let (write, read, largest) = (R::write, R::read, LARGEST_VALUE);
         (
             Self {
-                write,
-                read,
+                write: |output, _| output.write(),
+                read: R::read,
                 succeeds: |_| false,
-                largest,
+                largest: LARGEST_VALUE,
             },
             PhantomData,
         )
@@ -138,7 +147,7 @@ impl<R> Format<R> {
 impl<T: Storable<K>, E, K> OnceOutput<Value<K>> for Result<T, E> {
     fn format() -> (Format<Self>, PhantomData<Value<K>>) {
         let format = Format {
-            write: |output: &Self| output.as_ref().ok()?.write(),
+            write: |output: &Self, _| output.as_ref().ok()?.write(),
             read: |json| T::read(json).map(Ok),
             succeeds: |_| false,
             largest: LARGEST_VALUE,
@@ -190,120 +199,4 @@ pub fn complete<K: Complete<F>, F: Future>(
     function: F,
 ) -> K::Function {
     K::complete(function)
-}
-
-// --- `impl IntoResponse` and `impl Responder`
-
-/// Turns a `T` into the response of a web framework, whose type can be stored.
-#[diagnostic::on_unimplemented(
-    message = "`once` can't convert `{T}` into a response",
-    label = "not a response, or its framework's feature is off",
-    note = "`impl IntoResponse` requires lockruntime's feature `axum`, and `impl Responder` \
-            requires `actix`"
-)]
-pub trait Framework<T>: Clone {
-    /// The framework's response.
-    type Response;
-
-    /// Makes the response.
-    fn respond(self, value: T) -> Self::Response;
-}
-
-/// Stands for axum.
-#[derive(Clone, Debug)]
-pub struct Axum;
-
-/// Stands for actix-web, if the handler has no argument with its request.
-#[derive(Clone, Debug)]
-pub struct Actix;
-
-/// A function that returns the framework's response.
-pub fn responding<F: Future, W: Framework<F::Output>>(
-    framework: &W,
-    function: F,
-) -> impl Future<Output = W::Response> + use<F, W> {
-    let framework = framework.clone();
-    function.map(|value| framework.respond(value))
-}
-
-/// The same for the closure of `or_else`.
-pub fn responding_or<T, W: Framework<T>, O: FnOnce(LockError) -> T>(
-    framework: &W,
-    or_else: O,
-) -> impl FnOnce(LockError) -> W::Response + use<T, W, O> {
-    let framework = framework.clone();
-    move |error| framework.respond(or_else(error))
-}
-
-/// Has the method `responding` for a function that returns `Result<impl IntoResponse, E>` with the hidden type `T`. A `T` with
-/// `Serialize` stays as it is, because older versions have stored it that way. For other types, the compiler finds the method of
-/// [`Unstorable`].
-#[derive(Debug)]
-pub struct Hidden<T>(PhantomData<fn() -> T>);
-
-/// See [`Hidden`].
-#[derive(Debug)]
-pub struct Unstorable;
-
-/// Sends `&'static str` and similar types to [`Unstorable`]. The compiler ignores lifetimes when it looks for a method, so it would choose
-/// that of [`Hidden`], and then fail because a reference can't be deserialized. Other types reach `Hidden` through `Deref`.
-#[derive(Debug)]
-pub struct Borrowed<T>(Hidden<T>);
-
-/// See `Hidden`.
-#[must_use]
-pub fn hidden<T, E, F: Future<Output = Result<T, E>>>(_: &F) -> Borrowed<T> {
-    Borrowed(Hidden(PhantomData))
-}
-
-macro_rules! borrowed {
-    ($($body:ty),+) => {$(
-        impl Borrowed<$body> {
-            /// A function whose `Ok` has the framework's response.
-            pub fn responding<E, W: Framework<$body>, F: Future<Output = Result<$body, E>>>(
-                &self,
-                framework: &W,
-                function: F,
-            ) -> impl Future<Output = Result<W::Response, E>> + use<E, W, F> {
-                Unstorable.responding(framework, function)
-            }
-        }
-    )+};
-}
-
-borrowed!(&'static str, &'static [u8], Option<&'static str>);
-
-impl<T> Deref for Borrowed<T> {
-    type Target = Hidden<T>;
-
-    fn deref(&self) -> &Hidden<T> {
-        &self.0
-    }
-}
-
-impl<T: Storable> Hidden<T> {
-    /// The function as it is.
-    pub fn responding<W, F>(&self, _: &W, function: F) -> F {
-        function
-    }
-}
-
-impl<T> Deref for Hidden<T> {
-    type Target = Unstorable;
-
-    fn deref(&self) -> &Unstorable {
-        &Unstorable
-    }
-}
-
-impl Unstorable {
-    /// A function whose `Ok` has the framework's response.
-    pub fn responding<T, E, W: Framework<T>, F: Future<Output = Result<T, E>>>(
-        &self,
-        framework: &W,
-        function: F,
-    ) -> impl Future<Output = Result<W::Response, E>> + use<T, E, W, F> {
-        let framework = framework.clone();
-        function.map(|output| output.map(|value| framework.respond(value)))
-    }
 }

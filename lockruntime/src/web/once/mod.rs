@@ -1,12 +1,14 @@
 //! What handlers return, as the value of a function with `once`.
 //!
 //! `Json<T>` is stored as its `T`, a status as its number, and a status with a value as a list of the two. A whole response is stored as
-//! [`IdempotencyKeys`](super::IdempotencyKeys) stores it. A status that the layer wouldn't store counts as an error.
+//! [`IdempotencyKeys`](super::IdempotencyKeys) stores it, but without its cookies. A status that the layer wouldn't store
+//! counts as an error, and so does [a refusal outside a `Result`](is_bare_error).
 
 #[cfg(feature = "actix")]
 mod actix;
 #[cfg(feature = "axum")]
 mod axum;
+mod either;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -15,7 +17,7 @@ use serde::de::Error as _;
 use serde_json::{Error, Result};
 
 use super::response::{LARGEST_BODY, Recordable, Replay, StoredResponse, is_final_status, record};
-use crate::call::once::{Responded, Storable, Written};
+use crate::call::once::{Responded, Storable, StoredIn, Written};
 use crate::clock;
 
 /// How long a body may take to end. The client gets nothing meanwhile, and the function keeps its lock.
@@ -38,12 +40,21 @@ enum Recorded {
     Whole(Arc<StoredResponse>),
 }
 
+/// Whether the status of a function without a `Result` stands for its `Err`. Storing it would let a
+/// stranger's 403 lock the owner out. In a transaction, an `Err` would roll back rows that the
+/// function has written on purpose, or with `within`, let a retry write them again.
+fn is_bare_error(status: u16, place: StoredIn) -> bool {
+    status >= 400 && place == StoredIn::Backend
+}
+
 /// Reads the body up to its limit. The returned response has the same body as before.
-async fn read_body<R: Recordable>(response: R) -> (R, Recorded) {
+///
+/// `is_success`: the function counts as successful, even if it is stopped while its body is read.
+async fn read_body<R: Recordable>(response: R, is_success: bool) -> (R, Recorded) {
     if !response.is_final() {
         return (response, Recorded::NotFinal);
     }
-    let responded = Responded::new(None);
+    let responded = is_success.then(|| Responded::new(None));
     let (response, mut recording) = record(response, LARGEST_BODY);
     // only a body that makes us wait needs a timer, and so a runtime
     let stored = match recording.waits().await {
@@ -52,11 +63,13 @@ async fn read_body<R: Recordable>(response: R) -> (R, Recorded) {
             .flatten(),
         false => recording.read().await,
     };
-    responded.end();
+    if let Some(responded) = responded {
+        responded.end();
+    }
     (
         response,
         stored.map_or(Recorded::Incomplete, |stored| {
-            Recorded::Whole(Arc::new(stored))
+            Recorded::Whole(Arc::new(stored.without_cookies()))
         }),
     )
 }
@@ -72,7 +85,9 @@ fn write_response(recorded: Option<&Recorded>) -> Written {
 }
 
 fn read_response<R: From<Replay>>(json: &[u8]) -> Result<R> {
-    serde_json::from_slice::<StoredResponse>(json).map(|stored| Replay::from(stored).into())
+    let stored: StoredResponse = serde_json::from_slice(json)?;
+    // Results of earlier releases have cookies.
+    Ok(Replay::from(stored.without_cookies()).into())
 }
 
 fn write_status(status: u16) -> Written {
@@ -87,6 +102,14 @@ fn read_status<S: TryFrom<u16>>(json: &[u8]) -> Result<S> {
 fn write_with_status<K>(status: u16, value: &impl Storable<K>) -> Written {
     let (status, value) = (write_status(status)?, value.write()?);
     Some(status.and_then(|status| Ok([b"[", &status[..], b",", &value?[..], b"]"].concat())))
+}
+
+/// Writes a function's whole output, which has this status.
+fn write_bare<K>(status: u16, output: &impl Storable<K>, place: StoredIn) -> Written {
+    if is_bare_error(status, place) {
+        return None;
+    }
+    output.write()
 }
 
 fn read_with_status<S: TryFrom<u16>, T: Storable<K>, K>(json: &[u8]) -> Result<(S, T)> {
@@ -137,7 +160,9 @@ macro_rules! outputs {
         #[diagnostic::do_not_recommend]
         impl OnceOutput<Value<Web>> for $status {
             fn format() -> (Format<Self>, PhantomData<Value<Web>>) {
-                Format::of_value()
+                let (mut format, kind) = Format::<Self>::of_value();
+                format.write = |status, place| super::write_bare(status.as_u16(), status, place);
+                (format, kind)
             }
         }
 
@@ -145,7 +170,12 @@ macro_rules! outputs {
         impl OnceOutput<Whole<$response>> for $response {
             fn format() -> (Format<Self>, PhantomData<Whole<$response>>) {
                 let format = Format {
-                    write: |response: &Self| super::write_response(response.extensions().get()),
+                    write: |response: &Self, place| {
+                        if super::is_bare_error(response.status().as_u16(), place) {
+                            return None;
+                        }
+                        super::write_response(response.extensions().get())
+                    },
                     read: super::read_response,
                     succeeds: |response| response.status().is_success(),
                     largest: usize::MAX,
@@ -158,7 +188,7 @@ macro_rules! outputs {
         impl<E> OnceOutput<Whole<Result<$response, ()>>> for Result<$response, E> {
             fn format() -> (Format<Self>, PhantomData<Whole<Result<$response, ()>>>) {
                 let format = Format {
-                    write: |output: &Self| {
+                    write: |output: &Self, _| {
                         super::write_response(output.as_ref().ok()?.extensions().get())
                     },
                     read: |json| super::read_response(json).map(Ok),
@@ -171,9 +201,9 @@ macro_rules! outputs {
 
         type Reading = $boxed<'static, $response>;
 
-        fn reading(response: $response) -> Reading {
+        fn reading(response: $response, is_success: bool) -> Reading {
             Box::pin(async move {
-                let (mut response, recorded) = super::read_body(response).await;
+                let (mut response, recorded) = super::read_body(response, is_success).await;
                 response.extensions_mut().insert(recorded);
                 response
             })
@@ -183,7 +213,11 @@ macro_rules! outputs {
             type Function = Then<F, Reading, fn($response) -> Reading>;
 
             fn complete(function: F) -> Self::Function {
-                function.then(reading)
+                function.then(|response| {
+                    // Only the backend stores the success of a function that is stopped.
+                    let status = response.status().as_u16();
+                    reading(response, !super::is_bare_error(status, StoredIn::Backend))
+                })
             }
         }
 
@@ -195,7 +229,36 @@ macro_rules! outputs {
             type Function = AndThen<F, ReadingOk<E>, fn($response) -> ReadingOk<E>>;
 
             fn complete(function: F) -> Self::Function {
-                function.and_then(|response| reading(response).map(Ok as fn(_) -> _))
+                function.and_then(|response| reading(response, true).map(Ok as fn(_) -> _))
+            }
+        }
+
+        #[diagnostic::do_not_recommend]
+        impl<T: Deserialize<'static>, E> OnceOutput<Either<$response>>
+            for Result<ValueOrResponse<T, $response>, E>
+        {
+            fn format() -> (Format<Self>, PhantomData<Either<$response>>) {
+                let format = Format {
+                    write: |output: &Self, _| {
+                        either::write(output.as_ref().ok()?, |response| {
+                            super::write_response(response.extensions().get())
+                        })
+                    },
+                    read: |json| either::read(json).map(Ok),
+                    succeeds: |output| {
+                        matches!(output, Ok(ValueOrResponse::Response(ok)) if ok.status().is_success())
+                    },
+                    largest: usize::MAX,
+                };
+                (format, PhantomData)
+            }
+        }
+
+        impl<F> Complete<F> for Either<$response> {
+            type Function = ReadsResponse<F, $response, Reading>;
+
+            fn complete(function: F) -> Self::Function {
+                ReadsResponse::new(function, |response| reading(response, true))
             }
         }
     };

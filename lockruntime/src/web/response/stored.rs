@@ -15,6 +15,15 @@ pub(in crate::web) struct StoredResponse {
     pub(super) trailers: Headers,
 }
 
+impl StoredResponse {
+    /// A cookie is for one client, while every caller of a key gets the result of `once`.
+    pub(in crate::web) fn without_cookies(mut self) -> Self {
+        self.headers.remove("set-cookie");
+        self.trailers.remove("set-cookie");
+        self
+    }
+}
+
 /// All that comes before the body.
 #[derive(Debug)]
 pub(in crate::web) struct Head {

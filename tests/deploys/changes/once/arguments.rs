@@ -191,7 +191,7 @@ async fn the_outer_function_rejects_a_duplicate_and_the_inner_one_waits_for_its_
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_outer_handler_stores_an_inner_422_but_no_503() {
+async fn an_outer_handler_stores_neither_an_inner_422_nor_a_503() {
     #[distributed_lock(key = "old", once = "7d", fingerprint = cents, max_waiters = 1)]
     async fn outer(cents: u64) -> impl IntoResponse {
         inner(cents).await
@@ -208,7 +208,7 @@ async fn an_outer_handler_stores_an_inner_422_but_no_503() {
     guard.release().await.unwrap();
     locks.scope(inner(990)).await;
     assert_eq!(call(5).await, 422);
-    assert_eq!(call(990).await, 422);
+    assert_eq!(call(990).await, 200);
 }
 
 #[test]
