@@ -73,7 +73,7 @@ async fn an_empty_value_is_refused_before_any_command() {
     {
         assert!(matches!(error, LockError::InvalidKey { .. }), "{error}");
         assert!(!error.is_busy() && !error.is_retryable());
-        assert!(error.to_string().contains(name), "{error}");
+        assert!(format!("{error:#}").contains(name), "{error}");
     }
     assert_eq!(ran.load(Ordering::SeqCst), 0);
     let seen = monitor.since(mark);

@@ -289,7 +289,7 @@ async fn a_statement_of_the_library_without_a_reply_ends_the_call() {
         .unwrap();
     let error = request.transaction_in(&bank.db, pay).await.unwrap_err();
     assert!(
-        error.to_string().contains("no reply within") && error.is_retryable(),
+        format!("{error:#}").contains("no reply within") && error.is_retryable(),
         "{error}"
     );
     blocker.rollback().await.unwrap();

@@ -17,7 +17,7 @@ fn assert_ended(error: &LockError, case: &str) {
         && !error.is_retryable()
         && !error.is_rolled_back();
     assert!(
-        is_right && error.to_string().contains("must not run COMMIT"),
+        is_right && format!("{error:#}").contains("must not run COMMIT"),
         "{case}: {error}"
     );
 }

@@ -80,7 +80,7 @@ everywhere! {
         let open = bank.open(&old, STRANGER).await;
         let error = bank.pay(&bank.successor(timing::lease()).await).await.unwrap_err();
         assert!(matches!(error, LockError::Permission { .. }), "{error}");
-        assert!(error.to_string().contains("GRANT pg_signal_backend TO \"app\""), "{error}");
+        assert!(format!("{error:#}").contains("GRANT pg_signal_backend TO \"app\""), "{error}");
         assert_eq!(vec![open.end().await.unwrap()], bank.receipts().await);
     }
 
@@ -286,7 +286,7 @@ async fn a_login_that_works_as_another_role_evicts_its_own_and_with_the_advised_
         let old = bank.successor(timing::long_lease()).await;
         let open = bank.open(&old, "monday").await;
         if login == "tuesday" {
-            let advice = pay_as(login).await.unwrap_err().to_string();
+            let advice = format!("{:#}", pay_as(login).await.unwrap_err());
             bank.sql(
                 advice
                     .split("run: ")

@@ -507,7 +507,7 @@ async fn a_committed_claim_of_either_kind_is_not_called_a_success() {
             "{error}"
         );
         assert!(
-            error.to_string().contains("its outcome is unknown"),
+            format!("{error:#}").contains("its outcome is unknown"),
             "{error}"
         );
         let body = axum::body::to_bytes(error.into_response().into_body(), usize::MAX).await;

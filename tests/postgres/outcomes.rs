@@ -111,7 +111,7 @@ everywhere! {
         });
         let error = careless.await.unwrap_err();
         assert_eq!(kind(&error), Some(BackendErrorKind::Protocol));
-        assert!(error.to_string().contains("savepoint") && !error.is_retryable(), "{error}");
+        assert!(format!("{error:#}").contains("savepoint") && !error.is_retryable(), "{error}");
         bank.assert_closed().await;
         assert_eq!((bank.receipts().await, bank.events("failed")), (vec![], 1));
     }
@@ -172,7 +172,7 @@ on_each_driver! {
         }
         let error = leaks.unwrap_err();
         assert_eq!(kind(&error), Some(BackendErrorKind::Protocol), "{error}");
-        assert!(error.is_rolled_back() && error.to_string().contains("savepoint open"), "{error}");
+        assert!(error.is_rolled_back() && format!("{error:#}").contains("savepoint open"), "{error}");
         assert_eq!(bank.receipts().await.len(), 0);
     }
 
@@ -191,7 +191,7 @@ on_each_driver! {
             });
             let error = refused.await.unwrap_err();
             assert_eq!(kind(&error), Some(BackendErrorKind::Protocol), "{error}");
-            assert!(error.to_string().contains("late_") && error.is_rolled_back(), "{error}");
+            assert!(format!("{error:#}").contains("late_") && error.is_rolled_back(), "{error}");
         }
         assert_eq!(bank.receipts().await.len(), 0);
     }
@@ -275,7 +275,7 @@ async fn a_shared_lock_has_no_transaction() {
     for request in [request.clone().permits(2), request.clone().read()] {
         let guard = request.acquire().await.unwrap();
         let error = bank.pay(&guard).await.unwrap_err();
-        assert!(error.to_string().contains("exclusive lock"), "{error}");
+        assert!(format!("{error:#}").contains("exclusive lock"), "{error}");
         guard.release().await.unwrap();
     }
     let writer = request.write().acquire().await.unwrap();

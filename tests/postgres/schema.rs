@@ -42,7 +42,7 @@ async fn a_missing_schema_or_right_is_an_error_whose_command_helps() {
             matches!(&error, LockError::Backend { source, .. } if source.kind() == BackendErrorKind::Unsupported)
         );
         assert!(
-            error.to_string().contains("`lockctl schema | psql"),
+            format!("{error:#}").contains("`lockctl schema | psql"),
             "{error}"
         );
         assert!(!error.is_retryable());
@@ -73,7 +73,7 @@ async fn a_missing_schema_or_right_is_an_error_whose_command_helps() {
             matches!(error, LockError::Permission { .. }),
             "{right}: {error}"
         );
-        bank.sql(error.to_string().split_once("run: ").unwrap().1)
+        bank.sql(format!("{error:#}").split_once("run: ").unwrap().1)
             .await;
         assert_works(&bank, &db).await;
     }
@@ -96,7 +96,7 @@ async fn a_missing_schema_or_right_is_an_error_whose_command_helps() {
 async fn no_function_runs_on_a_connection_that_cannot_write() {
     let bank = Bank::new();
     let error = refusal(&bank, &bank.read_only()).await;
-    assert!(error.to_string().contains("primary"), "{error}");
+    assert!(format!("{error:#}").contains("primary"), "{error}");
 }
 
 #[tokio::test]

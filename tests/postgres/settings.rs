@@ -60,7 +60,7 @@ async fn with_each_setting_a_payment_is_durable_and_replayed_or_does_not_begin()
             done.await.map(|done| done.unwrap().value)
         };
         if let Some(words) = setting.refusal {
-            let error = call(VALUE).await.unwrap_err().to_string();
+            let error = format!("{:#}", call(VALUE).await.unwrap_err());
             assert!(
                 error.contains(words) && !error.contains("GRANT"),
                 "{name}: {error}"
@@ -244,7 +244,7 @@ async fn an_unknown_error_of_a_login_may_pass() {
                 .unwrap_err();
             let is_right = matches!(&error, LockError::Backend { source, .. } if source.kind() == BackendErrorKind::NotReady);
             assert!(
-                is_right && error.to_string().contains("no node"),
+                is_right && format!("{error:#}").contains("no node"),
                 "{kind:?}: {error}"
             );
         }

@@ -278,9 +278,8 @@ async fn a_refused_release_and_a_guard_at_its_cap() {
     raw.run::<()>(&["SET", &queue, "something else"]);
     let error = timing::soon("it is refused", guard.release())
         .await
-        .unwrap_err()
-        .to_string();
-    assert!(error.contains("isn't a lock"), "{error}");
+        .unwrap_err();
+    assert!(format!("{error:#}").contains("isn't a lock"), "{error:#}");
     raw.run::<()>(&["DEL", &queue]);
     let cap = timing::millis(20);
     let guard = locks
@@ -290,7 +289,7 @@ async fn a_refused_release_and_a_guard_at_its_cap() {
         .await
         .unwrap();
     guard.lost().await;
-    let error = guard.release().await.unwrap_err().to_string();
+    let error = format!("{:#}", guard.release().await.unwrap_err());
     assert!(!error.contains("stopped"), "{error}");
 }
 

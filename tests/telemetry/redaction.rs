@@ -30,7 +30,7 @@ async fn errors_and_logs_show_what_is_allowed() {
             .await
             .unwrap();
         let error = locks.scope(file(secret)).await.unwrap_err();
-        let (text, debug) = (error.to_string(), format!("{error:?}"));
+        let (text, debug) = (format!("{error:#}"), format!("{error:?}"));
         assert!(text.contains(shown), "{text}");
         let hidden = redact != Redact::NOTHING;
         assert_eq!(text.contains(secret), !hidden, "{text}");

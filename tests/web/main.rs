@@ -22,6 +22,7 @@ mod client;
 mod current_manager;
 mod dashboard;
 mod dashboard_scans;
+mod error_texts;
 mod failed_release;
 mod forms;
 mod forms_actix;

@@ -1,6 +1,7 @@
 //! The errors. [`LockError`] is that of a call.
 
 mod backend;
+mod cause;
 mod config;
 mod loss;
 
@@ -16,7 +17,9 @@ pub use loss::LossReason;
 
 /// The error returned when a call fails to acquire its lock, or loses it.
 ///
-/// Every variant contains the key and the mode of the call.
+/// Every variant contains the key and the mode of the call. If the backend has failed, its address
+/// and its message are only in the error's [`source`](std::error::Error::source), because `Display`
+/// often reaches a client. For your log, format the error with `{:#}`, which includes them.
 ///
 /// ```
 /// # async fn example() -> Result<(), lockruntime::LockError> {
@@ -25,7 +28,7 @@ pub use loss::LossReason;
 /// match locks.lock("boleto:42").try_acquire().await {
 ///     Ok(_second) => unreachable!("the first call holds it"),
 ///     Err(error) if error.is_busy() => println!("{error}"),
-///     Err(error) if error.is_retryable() => println!("try again later: {error}"),
+///     Err(error) if error.is_retryable() => println!("try again later: {error:#}"),
 ///     Err(error) => return Err(error), // for example, a permission is missing
 /// }
 /// # drop(guard);
@@ -274,7 +277,7 @@ pub enum LockError {
     ///
     /// If it granted the lock despite the error, the manager releases the lock in the background,
     /// and [retries](crate::guide::errors) if that fails.
-    #[error("lock {key:?}: {source}")]
+    #[error(fmt = cause::backend)]
     #[non_exhaustive]
     Backend {
         /// The key of the call.
@@ -288,7 +291,7 @@ pub enum LockError {
         inner: bool,
     },
     /// Authentication failed, or the backend user lacks a permission.
-    #[error("permission denied for lock {key:?}: {source}")]
+    #[error(fmt = cause::permission)]
     #[non_exhaustive]
     Permission {
         /// The key of the call.
@@ -299,10 +302,7 @@ pub enum LockError {
         source: BackendError,
     },
     /// Too few masters of a quorum replied. If some of them granted the lock, the manager releases the lock in the background.
-    #[error(
-        "lock {key:?} failed to reach a quorum: {source}; retry, and run `lockctl doctor` to check \
-         each master"
-    )]
+    #[error(fmt = cause::no_quorum)]
     #[non_exhaustive]
     NoQuorum {
         /// The key of the call.
@@ -316,7 +316,7 @@ pub enum LockError {
         inner: bool,
     },
     /// Too few replicas confirmed the lock in time (`confirm_replicas`). The manager releases the lock in the background.
-    #[error("lock {key:?} was not confirmed by enough replicas: {source}")]
+    #[error(fmt = cause::not_replicated)]
     #[non_exhaustive]
     NotReplicated {
         /// The key of the call.
@@ -383,7 +383,7 @@ pub enum LockError {
     ///
     /// If the error [is retryable](Self::is_retryable), retry the call, which returns the stored
     /// result if there is one. Otherwise, check the database first.
-    #[error("lock {key:?}: the transaction may or may not have committed: {source}")]
+    #[error(fmt = cause::commit_unknown)]
     #[non_exhaustive]
     CommitUnknown {
         /// The key of the call.
@@ -409,7 +409,7 @@ fn how_to_configure(within: bool) -> &'static str {
         "add `let locks = lockruntime::LockManager::from_env().expect(\"LOCK_URL\");` to `main`, \
          and give all instances the same backend URL in the variable LOCK_URL. \
          In a web service (feature `axum` or `actix`), add \
-         `.layer(lockruntime::web::RunToEnd::new(locks.clone()).for_every_lock())` after the \
+         `.layer(lockruntime::web::RunToEnd::new(locks.clone()))` after the \
          router's routes, or the same with `.wrap` inside `HttpServer::new(move || …)`, so that a \
          handler also finishes if its client disconnects; `lockruntime::guide::service` adds a \
          graceful shutdown. In any other web framework, follow `lockruntime::guide::frameworks`, \

@@ -148,7 +148,7 @@ pub(crate) fn report_unreached(error: &LockError) {
     {
         let line = format!(
             "work was skipped, because the lock backend hasn't been reached yet; check the lock \
-             URL, and that the server is running: {error}"
+             URL, and that the server is running: {error:#}"
         );
         WrongSetUp::Unreached.write_to_stderr_once(CallSite::at(unreached.location), &line);
     }
@@ -199,8 +199,8 @@ impl WrongSetUp {
             return;
         }
         let line = match site.location {
-            Some(location) => format!("lockruntime: {location}: {message}\n"),
-            None => format!("lockruntime: {message}\n"),
+            Some(location) => format!("lockruntime: {location}: {message:#}\n"),
+            None => format!("lockruntime: {message:#}\n"),
         };
         // `eprint!` would panic if stderr is a closed pipe.
         drop(std::io::stderr().write_all(line.as_bytes()));

@@ -18,7 +18,7 @@ macro_rules! log {
 
 /// The level is `error`, because that is all that `env_logger` and `EnvFilter` show by default.
 pub(super) fn mistake(at: &Location<'_>, error: &LockError) {
-    log_line!(error, %at, %error, "locked call fails until this is fixed");
+    log_line!(error, %at, error = %format_args!("{error:#}"), "locked call fails until this is fixed");
 }
 
 /// The level is `warn` even if calls still succeed, because the next failure may stop all locks.
@@ -82,7 +82,7 @@ pub(super) fn cut_off(what: CutOff, lock: Subject<'_>, function: &str) {
             function,
             "locked function was dropped by its caller before it finished, as after a disconnect \
              or a timeout, so a write may still be in flight when the next holder starts; to let \
-             it finish, use `RunToEnd` with `for_every_lock`, or spawn the call; see \
+             it finish, use `RunToEnd`, or spawn the call; see \
              `guide::cancellation` and `guide::frameworks`"
         ),
         CutOff::LeftMark => log!(
@@ -98,7 +98,7 @@ pub(super) fn cut_off(what: CutOff, lock: Subject<'_>, function: &str) {
 
 /// Logs an error that the caller can't return, because its return type has no room for it. The lock isn't just busy.
 pub(super) fn not_run(at: &Location<'_>, error: &LockError) {
-    log_line!(warn, %at, mode = %error.mode(), %error, "call skipped because of an error that its return type can't report");
+    log_line!(warn, %at, mode = %error.mode(), error = %format_args!("{error:#}"), "call skipped because of an error that its return type can't report");
 }
 
 /// Logs a mistake in the set-up or the program, which no error can report.
@@ -122,7 +122,7 @@ pub(super) fn background(key: &str, event: &BackgroundEvent<'_>) {
     match *event {
         BackgroundEvent::Refused(error) => log_line!(error, %key, "{error}"),
         BackgroundEvent::NotLocked(error) => {
-            log_line!(warn, %key, %error, "background work can't get its lock, and keeps trying");
+            log_line!(warn, %key, error = %format_args!("{error:#}"), "background work can't get its lock, and keeps trying");
         }
         BackgroundEvent::KeyShared => {
             log_line!(warn, %key, "this key is used by two schedules, or by a job and a leader, so \
@@ -208,7 +208,9 @@ pub(super) fn event(event: &Event<'_>) {
         Event::WaitTimedOut { lock, waited, rank } => {
             log!(debug, lock, ?waited, rank, "timed out waiting for lock");
         }
-        Event::Failed { lock, error } => log!(debug, lock, %error, "lock not acquired"),
+        Event::Failed { lock, error } => {
+            log!(debug, lock, error = %format_args!("{error:#}"), "lock not acquired")
+        }
         Event::Withdrawn { lock } => log!(debug, lock, "left the queue without the lock"),
         Event::Renewed { lock } => log!(trace, lock, "lock renewed"),
         Event::RenewalFailed { lock, error, left } => {
@@ -267,16 +269,18 @@ pub(super) fn event(event: &Event<'_>) {
             );
         }
         Event::TransactionFailed { lock, error } if error.is_busy() => {
-            log!(debug, lock, %error, "transaction failed");
+            log!(debug, lock, error = %format_args!("{error:#}"), "transaction failed");
         }
         // A missing `GRANT` fails every call, so `CallSite` logs it instead.
         Event::TransactionFailed {
             lock,
             error: error @ LockError::Permission { .. },
         } if error.is_mistake() => {
-            log!(debug, lock, %error, "transaction failed");
+            log!(debug, lock, error = %format_args!("{error:#}"), "transaction failed");
         }
-        Event::TransactionFailed { lock, error } => log!(warn, lock, %error, "transaction failed"),
+        Event::TransactionFailed { lock, error } => {
+            log!(warn, lock, error = %format_args!("{error:#}"), "transaction failed")
+        }
         Event::LongQueue { lock, rank } => {
             log!(
                 warn,

@@ -136,6 +136,18 @@ pub(super) mod tests {
     }
 
     #[test]
+    fn only_the_source_and_the_alternate_form_have_the_address() {
+        for error in every_form() {
+            assert!(!error.to_string().contains(":6379"), "{error}");
+            if let Some(source) = error.source() {
+                let cause = source.to_string();
+                assert!(cause.contains(":6379"), "{cause}");
+                assert!(format!("{error:#}").contains(&cause), "{error:#}");
+            }
+        }
+    }
+
+    #[test]
     fn a_problem_has_no_key_address_or_source() {
         let key = LockKey::from_text("boleto:confidential", 512).unwrap();
         let shown_in_responses = LockError::Interrupted {

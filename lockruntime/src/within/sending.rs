@@ -66,7 +66,7 @@ impl WithinCall {
 
 fn panic_for_lost_writes(error: &LockError) -> ! {
     panic!(
-        "{error}. The function's return type can't report this error, and the caller's commit \
+        "{error:#}. The function's return type can't report this error, and the caller's commit \
          would return `Ok` although the writes are lost. Make the function return a `Result`, or \
          call `Claim::try_remove`"
     )

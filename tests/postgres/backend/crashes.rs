@@ -140,7 +140,7 @@ async fn while_commits_hang_no_function_starts_and_connections_do_not_pile_up() 
                 .acquire()
                 .await
                 .unwrap_err();
-            if error.to_string().contains("synchronous replicas") {
+            if format!("{error:#}").contains("synchronous replicas") {
                 return;
             }
         }
@@ -183,7 +183,7 @@ async fn a_lock_that_the_synchronous_replica_lacks_is_not_granted() {
     let reply = timing::soon("the server replies", reply).await.unwrap();
     let error = reply.outcome.unwrap_err();
     assert!(
-        error.to_string().contains("synchronous replica") && reply.last > 0,
+        format!("{error:#}").contains("synchronous replica") && reply.last > 0,
         "{error}"
     );
 }

@@ -28,7 +28,7 @@ async fn a_missing_schema_is_applied_once_by_replicas_that_migrate_together() {
     );
     let error = migrate(&service).await.unwrap_err();
     assert_says(
-        &(error.kind(), error.to_string()),
+        &(error.kind(), format!("{error:#}")),
         Permission,
         "as the database's owner",
     );
@@ -103,7 +103,7 @@ async fn a_strict_isolation_level_is_corrected_or_behind_a_pooler_explained() {
     // a pooler can give any statement to a connection with another level
     let error =
         sql.attempt("BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT lockruntime.sweep_locks(1)");
-    assert!(error.unwrap_err().to_string().contains("LR001"));
+    assert!(format!("{:#}", error.unwrap_err()).contains("LR001"));
 }
 
 #[tokio::test]

@@ -35,7 +35,7 @@ async fn a_login_that_fails_at_a_proxy_names_it() {
         for mode in ["disable", "prefer", "require"] {
             let url = format!("postgres://app@127.0.0.1:{port}/db?sslmode={mode}");
             let error = migrate(&(url + "&connect_timeout=60")).await.unwrap_err();
-            let text = error.to_string();
+            let text = format!("{error:#}");
             assert_eq!(error.kind(), Unreachable, "{mode}: {text}");
             assert!(text.contains("proxy"), "{mode}: {text}");
             for misleading in ["processes", "bytes remaining"] {
@@ -47,7 +47,7 @@ async fn a_login_that_fails_at_a_proxy_names_it() {
         }
     }
     let url = format!("postgres://app@127.0.0.1:{}/db", no_server.number());
-    let refused = migrate(&url).await.unwrap_err().to_string();
+    let refused = format!("{:#}", migrate(&url).await.unwrap_err());
     assert!(!refused.contains("proxy"), "{refused}");
 }
 
@@ -66,7 +66,7 @@ async fn a_failed_request_for_tls_advises_sslmode_disable_for_a_local_proxy() {
         let url = format!("postgres://app@127.0.0.1:{port}/db?{options}");
         let error = migrate(&url).await.unwrap_err();
         assert_eq!(error.kind(), kind, "{error}");
-        assert!(error.to_string().contains(FOR_LOCAL_PROXY), "{error}");
+        assert!(format!("{error:#}").contains(FOR_LOCAL_PROXY), "{error}");
     };
     join_all(cases.map(check)).await;
 }

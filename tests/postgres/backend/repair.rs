@@ -17,7 +17,7 @@ async fn the_advised_repair_restores_every_function_to_its_latest_version() {
     owner.run(&MIGRATIONS[1].sql.replace("'held'", "'modified'"));
     let locks = manager(&url);
     let error = locks.lock("key").try_acquire().await.unwrap_err();
-    let message = error.to_string();
+    let message = format!("{error:#}");
     let command = message.rsplit('`').nth(1).expect(&message);
     let help = lockctl("", &["schema", "--help"]).out;
     assert!(help.replace("|\n    ", "| ").contains(command), "{help}");

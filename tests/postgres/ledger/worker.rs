@@ -70,7 +70,7 @@ pub(crate) enum Failure {
 impl From<LockError> for Failure {
     fn from(error: LockError) -> Self {
         if !error.is_retryable() {
-            return Self::Permanent(error.to_string());
+            return Self::Permanent(format!("{error:#}"));
         }
         let kinds = [
             error.is_lost().then_some("lost"),

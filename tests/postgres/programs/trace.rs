@@ -313,7 +313,7 @@ impl fmt::Display for Trace {
                     ..
                 } = call;
                 let outcome = match outcome {
-                    Err(Failure::Lock(error)) => error.to_string(),
+                    Err(Failure::Lock(error)) => format!("{error:#}"),
                     outcome => format!("{outcome:?}"),
                 };
                 writeln!(

@@ -259,7 +259,7 @@ async fn a_function_that_ignores_an_sql_error_does_not_succeed() {
     tx.run("SELECT 1 / 0").await.unwrap_err();
     let error = claim.store(&mut tx, &1).await.unwrap_err();
     assert!(
-        error.is_rolled_back() && error.to_string().contains("savepoint"),
+        error.is_rolled_back() && format!("{error:#}").contains("savepoint"),
         "{error}"
     );
     assert_eq!(bank.events("failed"), 1);

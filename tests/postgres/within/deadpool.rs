@@ -137,7 +137,7 @@ async fn an_error_of_the_prepare_is_the_one_that_the_caller_gets() {
     let mut client = connect(&bank).await;
     let tx = begin_warm(&mut client).await;
     let error = pay(&bank.locks, &tx, &bank.key).await.unwrap_err();
-    assert!(error.to_string().contains("within.sql"), "{error}");
+    assert!(format!("{error:#}").contains("within.sql"), "{error}");
 }
 
 #[tokio::test]

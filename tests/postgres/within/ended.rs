@@ -155,7 +155,7 @@ async fn the_error_of_a_dropped_query_reaches_the_caller_if_it_has_aborted_the_t
         let error =
             downcast(gives_up(&bank.without_storage(), &bank, &mut tx, false, succeeds).await);
         assert!(
-            error.is_rolled_back() && error.to_string().contains("division by zero"),
+            error.is_rolled_back() && format!("{error:#}").contains("division by zero"),
             "{error}"
         );
     }
@@ -169,7 +169,10 @@ async fn the_error_of_a_dropped_savepoint_keeps_no_claim_and_loses_no_result() {
         book(&mut tx, &bank.key).await.unwrap();
         let outcome = gives_up(&bank.without_storage(), &bank, &mut tx, true, succeeds).await;
         assert_eq!(
-            outcome.map_err(|error| error.to_string()).err().as_deref(),
+            outcome
+                .map_err(|error| format!("{error:#}"))
+                .err()
+                .as_deref(),
             (!succeeds).then_some("declined")
         );
         tx.commit().await.unwrap();

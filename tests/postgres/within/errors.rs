@@ -43,7 +43,7 @@ async fn a_code_says_whether_a_retry_can_help_and_what_to_do() {
             .acquire_within(Refusing(code, message));
         let error = refused.await.unwrap_err();
         assert_eq!(error.is_retryable(), is_retryable, "{error}");
-        assert!(error.to_string().contains(advice), "{error}");
+        assert!(format!("{error:#}").contains(advice), "{error}");
     }
 }
 

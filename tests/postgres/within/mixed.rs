@@ -126,7 +126,7 @@ async fn a_template_that_is_used_with_a_plain_lock_too_is_warned_of_once() {
     Any::commit(tx).await.unwrap();
     let error = lock_error(plain(&bank.without_storage(), 1).await);
     assert!(
-        error.to_string().contains("has no backend") && !error.is_retryable(),
+        format!("{error:#}").contains("has no backend") && !error.is_retryable(),
         "{error}"
     );
 }

@@ -26,7 +26,7 @@ on_each_driver! {
         ).await;
         let (locks, owner) = (bank.without_storage(), bank.pool_of("postgres"));
         let error = lock_error(request(&locks, &bank.db, &bank.key).await);
-        assert!(error.to_string().contains("migration 4") && !error.is_retryable(), "{error}");
+        assert!(format!("{error:#}").contains("migration 4") && !error.is_retryable(), "{error}");
         for (db, may) in [(&bank.db, false), (&owner, true), (&bank.db, true)] {
             begin!(tx, db);
             assert_eq!(within::migrate(&mut tx).await.is_ok(), may);
@@ -39,7 +39,7 @@ on_each_driver! {
         begin!(tx, &bank.db);
         tx.run("SET TRANSACTION READ ONLY").await.unwrap();
         let error = bank.without_storage().lock(&bank.key).acquire_within(&mut tx).await.unwrap_err();
-        assert!(error.to_string().contains("isn't read-only"), "{error}");
+        assert!(format!("{error:#}").contains("isn't read-only"), "{error}");
     }
 
     async fn by_default_every_driver_but_deadpool_keeps_statements_prepared(bank: Bank) {
@@ -104,7 +104,7 @@ async fn with_each_setting_a_value_is_replayed_and_the_commit_stays_as_it_is() {
                 (Ok(Claimed::Stored(value)), None) if is_stored => {
                     assert_eq!(value, VALUE, "{name}")
                 }
-                (Err(error), Some(words)) if error.to_string().contains(words) => continue,
+                (Err(error), Some(words)) if format!("{error:#}").contains(words) => continue,
                 (other, _) => panic!("{name}: {other:?}"),
             }
             assert_eq!(
@@ -142,7 +142,7 @@ async fn without_a_manager_the_error_names_the_key_and_advises_a_static_one() {
     let mut tx = bank.admin.begin().await.unwrap();
     let error = pay(&mut tx, 42, 99).await.unwrap_err();
     assert_eq!(error.key(), "boleto:<id>");
-    let text = error.to_string();
+    let text = format!("{error:#}");
     assert!(text.contains("static LOCKS") && !text.contains("from_env"));
 }
 
@@ -171,7 +171,7 @@ async fn advice_for_an_unknown_role_has_a_placeholder_and_no_name() {
     let role = format!("no_rights_{}", bank.key.replace('-', "_"));
     bank.sql(&format!("CREATE ROLE {role} LOGIN")).await;
     let refused = request(&bank.without_storage(), &bank.pool_of(&role), &bank.key).await;
-    let text = lock_error(refused).to_string();
+    let text = format!("{:#}", lock_error(refused));
     assert!(text.contains("lockruntime TO <your role>;"), "{text}");
 }
 

@@ -123,7 +123,7 @@ async fn a_master_that_refuses_writes_without_its_promoted_replica_causes_a_warn
         panic!("{call:?}");
     };
     let advice = "rule out that one was promoted";
-    assert!(error.to_string().contains(advice), "{error}");
+    assert!(format!("{error:#}").contains(advice), "{error}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

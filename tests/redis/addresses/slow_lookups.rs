@@ -21,7 +21,7 @@ async fn assert_connects(url: &str) {
     let locks = builder(url).build().unwrap();
     let first = locks.lock("boleto:slow").wait(Duration::from_secs(3));
     let error = first.run(async {}).await.unwrap_err();
-    assert!(error.to_string().contains("DNS lookup of n"), "{error}");
+    assert!(format!("{error:#}").contains("DNS lookup of n"), "{error}");
     locks.lock("boleto:slow").run(async {}).await.unwrap();
 }
 

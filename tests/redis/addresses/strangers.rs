@@ -220,7 +220,7 @@ async fn a_node_without_an_address_is_never_dialled() {
     })
     .await;
     timing::until_async("the error names the cause", async || {
-        let error = call().await.map(drop).unwrap_err().to_string();
+        let error = format!("{:#}", call().await.map(drop).unwrap_err());
         assert!(!error.contains("127.0.0.2:0"), "{error}");
         error.contains("has lost the address")
     })

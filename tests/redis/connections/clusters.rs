@@ -14,7 +14,7 @@ async fn only_a_url_of_another_topology_is_told_to_use_the_clusters_scheme() {
     let addresses: Vec<_> = masters.iter().copied().map(RedisServer::address).collect();
     let quorum = manager_builder(&redlock("", &addresses)).build().unwrap();
     let request = quorum.lock("moving").wait(timing::millis(2_000));
-    let error = request.acquire().await.unwrap_err().to_string();
+    let error = format!("{:#}", request.acquire().await.unwrap_err());
     assert!(error.contains("use a redis+cluster:// URL"), "{error}");
 
     let locks = cluster.manager();
@@ -30,7 +30,7 @@ async fn only_a_url_of_another_topology_is_told_to_use_the_clusters_scheme() {
     let migrate = ["CLUSTER", "SETSLOT", &slot, "MIGRATING", &target];
     source.raw().run::<()>(&migrate);
     let request = locks.lock("moving").wait(timing::millis(2_000));
-    let error = request.acquire().await.unwrap_err().to_string();
+    let error = format!("{:#}", request.acquire().await.unwrap_err());
     assert!(error.contains("its slot is moving"), "{error}");
     assert!(!error.contains("redis+cluster://"), "{error}");
     assert!(!error.contains("proxy"), "{error}");
@@ -55,5 +55,5 @@ async fn a_node_that_redirects_to_the_address_that_was_asked_blames_a_proxy() {
         panic!("{error}")
     };
     assert_eq!(source.kind(), BackendErrorKind::NotReady, "{error}");
-    assert!(error.to_string().contains("proxy"), "{error}");
+    assert!(format!("{error:#}").contains("proxy"), "{error}");
 }

@@ -200,7 +200,7 @@ async fn a_function_that_fails_or_hangs_is_a_temporary_error_that_names_it() {
         let locks = builder.build().unwrap();
         let call = locks.lock("boleto:none").wait(timing::millis(1_500));
         let error = call.acquire().await.unwrap_err();
-        let message = error.to_string();
+        let message = format!("{error:#}");
         assert!(error.is_retryable(), "{error:?}");
         assert!(
             message.contains("credentials function") && message.contains(words),
@@ -268,7 +268,7 @@ async fn credentials_that_have_never_worked_are_a_permission_error() {
     let error = call.acquire().await.unwrap_err();
     assert!(matches!(error, LockError::Permission { .. }), "{error:?}");
     assert!(
-        error.to_string().contains("credentials function"),
+        format!("{error:#}").contains("credentials function"),
         "{error}"
     );
 }

@@ -83,7 +83,7 @@ async fn a_replica_is_named_as_one() {
         panic!("{error:?}")
     };
     assert_eq!(source.kind(), BackendErrorKind::ReadOnly, "{error}");
-    assert!(error.to_string().contains("replica"), "{error}");
+    assert!(format!("{error:#}").contains("replica"), "{error}");
 }
 
 /// The health check fails if the server is unreachable.

@@ -125,7 +125,7 @@ async fn rights_to_one_application_are_none_to_another() {
         "{error:?}"
     );
     assert!(
-        error.to_string().contains("~lib_lock:b:x:*"),
+        format!("{error:#}").contains("~lib_lock:b:x:*"),
         "the pattern isn't named: {error}"
     );
     // one warning: the missing right

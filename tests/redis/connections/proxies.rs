@@ -74,7 +74,7 @@ async fn a_proxy_without_hello_is_told_which_parameter_helps() {
             .await
             .unwrap_err();
         assert_eq!(error.kind(), kind, "{error}");
-        assert!(error.to_string().contains("?protocol=2"), "{error}");
+        assert!(format!("{error:#}").contains("?protocol=2"), "{error}");
     }
 }
 

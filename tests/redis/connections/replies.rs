@@ -47,7 +47,7 @@ async fn a_reply_beyond_a_limit_is_refused_before_it_has_arrived() {
         for protocol in [2, 3] {
             let error = error_at(reply.clone(), protocol).await;
             assert_eq!(error.kind(), BackendErrorKind::Protocol, "{error}");
-            assert!(error.to_string().contains(words), "{error}");
+            assert!(format!("{error:#}").contains(words), "{error}");
         }
     }
 }
@@ -61,5 +61,5 @@ async fn a_database_that_the_user_may_not_use_is_named() {
     )
     .await;
     assert_eq!(error.kind(), BackendErrorKind::Permission, "{error}");
-    assert!(error.to_string().contains("db= rule"), "{error}");
+    assert!(format!("{error:#}").contains("db= rule"), "{error}");
 }

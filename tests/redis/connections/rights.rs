@@ -130,7 +130,7 @@ async fn missing(server: &RedisServer, right: &str) {
             "{right}: {error:?}"
         );
         assert!(!error.is_retryable());
-        let message = error.to_string();
+        let message = format!("{error:#}");
         let named = message
             .split("lacks the ACL permissions ")
             .nth(1)

@@ -141,7 +141,10 @@ async fn each_bad_certificate_is_named() {
     // a port without TLS waits for more input and never replies
     let plain = build(&url(&server.address(), ""), own(settings(certificates)));
     let error = plain.lock("boleto:tls").try_acquire().await.unwrap_err();
-    assert!(error.to_string().contains("that TLS is enabled"), "{error}");
+    assert!(
+        format!("{error:#}").contains("that TLS is enabled"),
+        "{error}"
+    );
     assert!(matches!(error, LockError::Backend { .. }), "{error:?}");
     assert_eq!(logs::panics(), Vec::<String>::new());
 }
@@ -196,7 +199,7 @@ async fn a_self_signed_certificate_is_trusted_as_its_own_ca() {
     }
     // other clients skip the verification with this
     let error = LockManager::from_url("rediss://127.0.0.1:1/#insecure").unwrap_err();
-    assert!(error.to_string().contains("tls_ca="), "{error}");
+    assert!(format!("{error:#}").contains("tls_ca="), "{error}");
 }
 
 /// Mistakes that can be detected without a server are reported when the manager is built.
@@ -209,7 +212,7 @@ fn what_is_no_certificate_is_refused_at_once() {
             .tls(tls)
             .build()
             .unwrap_err();
-        error.to_string()
+        format!("{error:#}")
     };
     assert!(wrong(TlsSettings::new().ca("nothing")).contains("BEGIN CERTIFICATE"));
     assert!(
@@ -221,7 +224,7 @@ fn what_is_no_certificate_is_refused_at_once() {
         .tls(settings(&made))
         .build()
         .unwrap_err();
-    assert!(plain.to_string().contains("rediss://"), "{plain}");
+    assert!(format!("{plain:#}").contains("rediss://"), "{plain}");
 }
 
 /// A certificate manager replaces the files while the program runs.
@@ -278,7 +281,7 @@ async fn pem_from_an_environment_variable_works() {
     let key = settings(certificates).client(certificates.text("client.pem"), cut("client.key"));
     for tls in [TlsSettings::new().ca(cut("ca.pem")), key] {
         let error = manager_builder(&url(&address, "")).tls(tls).build();
-        let message = error.unwrap_err().to_string();
+        let message = format!("{:#}", error.unwrap_err());
         assert!(
             message.contains("-----END") && !message.contains(char::is_numeric),
             "{message}"
@@ -304,7 +307,10 @@ async fn servers_that_announce_addresses_are_checked_against_the_name_in_the_url
     let unnamed = manager("127.0.0.1");
     let call = unnamed.lock("boleto:by-name").wait(timing::timeout());
     let error = call.acquire().await.unwrap_err();
-    assert!(error.to_string().contains("not valid for name"), "{error}");
+    assert!(
+        format!("{error:#}").contains("not valid for name"),
+        "{error}"
+    );
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -327,7 +333,7 @@ async fn a_cluster_that_only_accepts_tls_is_told_to_announce_its_tls_port() {
     let locks = builder.build().unwrap();
     timing::until_async("the error names the setting", async || {
         let error = locks.lock("boleto:only-tls").try_acquire().await;
-        let error = error.unwrap_err().to_string();
+        let error = format!("{:#}", error.unwrap_err());
         let steps = ["tls-cluster yes", "restart", "CLUSTER MEET"];
         steps.iter().all(|step| error.contains(step))
     })

@@ -30,7 +30,7 @@ async fn refused(manager: &LockManager, id: &str) -> [LockError; 2] {
 /// Panics unless the text contains every word.
 #[track_caller]
 fn assert_mentions(error: &LockError, words: &[&str]) {
-    let text = error.to_string();
+    let text = format!("{error:#}");
     for word in words {
         assert!(
             text.to_lowercase().contains(&word.to_lowercase()),
@@ -51,7 +51,7 @@ async fn an_unreachable_server() {
         assert_eq!(source.kind(), BackendErrorKind::Unreachable, "{error}");
         assert!(error.is_retryable());
         assert_mentions(&error, &[&address]);
-        assert!(!error.to_string().contains("proxy"), "{error}");
+        assert!(!format!("{error:#}").contains("proxy"), "{error}");
     }
 }
 
@@ -66,7 +66,7 @@ async fn a_proxy_without_its_server_is_named_whether_it_closes_or_stays_silent()
         let locks = manager_builder(&url).build().unwrap();
         let error = locks.health().await.unwrap_err();
         assert_eq!(error.kind(), BackendErrorKind::Unreachable, "{error}");
-        let text = error.to_string();
+        let text = format!("{error:#}");
         assert!(text.contains("proxy in front of"), "{url}: {text}");
     };
     let urls = [closing.address(), silent.address()].map(|address| {
@@ -94,7 +94,7 @@ async fn a_wrong_password() {
             assert!(!error.is_retryable());
             assert_mentions(&error, &[&server.address(), "authentication failed"]);
             assert!(
-                !error.to_string().contains("wrong") || credentials != ":wrong@",
+                !format!("{error:#}").contains("wrong") || credentials != ":wrong@",
                 "the password stands in {error}"
             );
         }

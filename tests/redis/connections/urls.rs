@@ -73,7 +73,7 @@ async fn over_a_socket() {
     drop(server);
     let error = plain.lock("boleto:socket").try_acquire().await.unwrap_err();
     assert!(matches!(error, LockError::Backend { .. }), "{error:?}");
-    assert!(error.to_string().contains(&socket), "{error}");
+    assert!(format!("{error:#}").contains(&socket), "{error}");
 }
 
 /// With RESP2, a second connection receives the handoff messages, and handoffs need no heartbeat.

@@ -275,7 +275,7 @@ async fn the_right_to_wait_is_checked() {
     let error = as_user("few").lock(KEY).try_acquire().await.map(drop);
     let error = error.unwrap_err();
     assert!(matches!(error, LockError::Permission { .. }), "{error:?}");
-    assert!(error.to_string().contains("needs +wait"), "{error}");
+    assert!(format!("{error:#}").contains("needs +wait"), "{error}");
     let error = as_user("enough").lock(KEY).try_acquire().await.map(drop);
     let error = error.unwrap_err();
     assert!(

@@ -23,7 +23,10 @@ async fn a_server_that_becomes_a_replica_is_named_and_not_flooded() {
         panic!("{error:?}");
     };
     assert_eq!(source.kind(), BackendErrorKind::ReadOnly);
-    assert!(error.to_string().contains("read-only replica"), "{error}");
+    assert!(
+        format!("{error:#}").contains("read-only replica"),
+        "{error}"
+    );
     let before = raw.calls("evalsha");
     timing::until("it is stopped", timing::timeout(), || !held.is_held()).await;
     let calls = raw.calls("evalsha") - before;
@@ -45,7 +48,7 @@ async fn too_few_replicas_are_reported() {
     };
     assert_eq!(source.kind(), BackendErrorKind::NotReady);
     assert!(
-        error.to_string().contains("min-replicas-to-write"),
+        format!("{error:#}").contains("min-replicas-to-write"),
         "{error}"
     );
     let acquiring = tokio::spawn({

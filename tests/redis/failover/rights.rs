@@ -51,7 +51,7 @@ async fn sentinels_and_servers_have_passwords_of_their_own() {
         let locks = manager_builder(&url.replace(right, wrong)).build().unwrap();
         let error = locks.lock(KEY).try_acquire().await.map(drop).unwrap_err();
         assert!(matches!(error, LockError::Permission { .. }), "{error:?}");
-        let text = error.to_string();
+        let text = format!("{error:#}");
         assert!(text.contains(names) && !text.contains("secret"), "{text}");
     }
     let unknown = manager_builder(&url.replace(MASTER, "another"))
@@ -94,7 +94,7 @@ async fn a_cluster_has_users_and_says_what_is_missing() {
     let cluster = cluster.as_user("few:word@");
     let locks = cluster.manager();
     let error = locks.lock(KEY).try_acquire().await.map(drop).unwrap_err();
-    assert!(error.to_string().contains("+hset"), "{error}");
+    assert!(format!("{error:#}").contains("+hset"), "{error}");
     let cluster = cluster.as_user("deaf:word@");
     let locks = cluster.manager();
     let guard = locks.lock(KEY).acquire().await.unwrap();

@@ -100,7 +100,7 @@ async fn the_warning_about_all_failing_calls_quotes_no_key() {
     let full = &masters.servers[1];
     full.raw().run::<()>(&["CONFIG", "SET", "maxmemory", "1"]);
     let error = locks.lock(KEY).try_acquire().await.unwrap_err();
-    assert!(error.to_string().contains(&wire::record(KEY)), "{error}");
+    assert!(format!("{error:#}").contains(&wire::record(KEY)), "{error}");
     let lines = logs::failures_about(&full.address()).concat();
     assert!(lines.contains("isn't a lock"), "{lines}");
     assert!(!lines.contains(KEY), "{lines}");
@@ -430,7 +430,7 @@ async fn masters_that_forget_in_turn_are_no_new_quorum() {
     }
     assert!(guard.is_held());
     let error = second.lock(KEY).try_acquire().await.unwrap_err();
-    assert!(error.to_string().contains("without its data"), "{error}");
+    assert!(format!("{error:#}").contains("without its data"), "{error}");
 }
 
 /// A manager that knows of a failing master. It acquires locks on the others, but gets no replies
@@ -559,7 +559,7 @@ async fn a_majority_decides_alone() {
         LockError::NoQuorum { .. } | LockError::Backend { .. }
     );
     assert!(
-        named && error.to_string().contains("2 are required"),
+        named && format!("{error:#}").contains("2 are required"),
         "{error:?}"
     );
     timing::soon("the lock is lost", guard.lost()).await;

@@ -34,7 +34,7 @@ async fn hangs_no_longer_than_its_limit(what: &str, address: &str) {
         matches!(&error, LockError::Backend { source, .. } if source.kind().is_transient()),
         "{what}: {error:?}"
     );
-    assert!(error.is_retryable() && error.to_string().contains(address));
+    assert!(error.is_retryable() && format!("{error:#}").contains(address));
     assert!(!ran.load(Ordering::SeqCst), "{what}: the body ran");
     // a call in reject mode doesn't wait either
     let reject = timing::soon("it returns", locks.lock("boleto:server-down").try_acquire())

@@ -60,7 +60,7 @@ pub(crate) async fn explain(work: &dyn DroppedWork, error: LockError) -> LockErr
         (Some(source), Some(key)) => LockError::CommitUnknown {
             key: key.clone(),
             mode: error.mode(),
-            source: source.with_source(error.to_string()),
+            source: source.with_source(format!("{error:#}")),
             once: false,
         },
         _ => error,
