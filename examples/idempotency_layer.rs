@@ -78,7 +78,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
         .layer(from_fn(authenticate))
         // Compression and catching panics belong here. Only timeouts come after `RunToEnd`, because a handler whose client has left loses
         // the task-local values of the layers there.
-        .layer(RunToEnd::new(locks.clone()).for_every_lock());
+        .layer(RunToEnd::new(locks.clone()));
 
     let listener = tokio::net::TcpListener::bind(start.address).await?;
     println!("listening on http://{}", listener.local_addr()?);

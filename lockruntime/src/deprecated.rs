@@ -73,14 +73,6 @@ pub(crate) mod backend {
     }
 }
 
-#[cfg(any(feature = "actix", feature = "axum"))]
-pub(crate) mod web {
-    /// The future of a [`ScopedService`](crate::web::ScopedService).
-    #[deprecated(note = "use the service's associated type `Future`")]
-    #[doc(hidden)]
-    pub type Scoped<F> = tokio::task::futures::TaskLocalFuture<crate::manager::LockManager, F>;
-}
-
 impl LockGuard {
     /// The same as [`held_lock`](Self::held_lock).
     #[deprecated(note = "use `held_lock`")]

@@ -10,7 +10,7 @@ use axum::http::{Request, request::Parts};
 use axum::{Router, body::Body, routing::post};
 use lockruntime::testing::TestLocks;
 use lockruntime::web::IdempotencyKeys;
-use lockruntime::{LockError, LockManager, distributed_lock, key};
+use lockruntime::{LockError, LockManager, OnInterrupted, distributed_lock, key};
 use sqlx::{PgConnection, PgPool};
 use tests_postgres::{Postgres, pool};
 use tower_service::Service;
@@ -110,7 +110,8 @@ async fn count_charges_behind_the_layer(name: fn(&User) -> String) -> u32 {
     let bank = Arc::clone(&charges);
     let handle = async move || bank.fetch_add(1, Ordering::SeqCst).to_string();
     let user = move |request: &Parts| request.extensions.get().map(name);
-    let layer = IdempotencyKeys::per_user(locks.manager().clone(), DAY, user);
+    let layer = IdempotencyKeys::per_user(locks.manager().clone(), DAY, user)
+        .on_interrupted(OnInterrupted::Run);
     let mut app: Router = Router::new().route("/", post(handle)).layer(layer);
     for tenant in REQUESTS {
         let request = Request::post("/").header("Idempotency-Key", "order-1");

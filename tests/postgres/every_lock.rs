@@ -1,4 +1,4 @@
-//! `RunToEnd::for_every_lock` with each kind of lock, on axum and actix-web. A test drops the
+//! `RunToEnd` with each kind of lock, on axum and actix-web. A test drops the
 //! request's future, as a server does when its client disconnects.
 
 use std::sync::Arc;
@@ -99,7 +99,7 @@ impl Deposit {
 }
 
 #[actix_web::test]
-async fn started_work_outlives_its_client_and_delays_the_shutdown_only_with_the_option() {
+async fn started_work_outlives_its_client_and_delays_the_shutdown() {
     let db = &Bank::new().admin;
     for framework in FRAMEWORKS {
         for kind in [
@@ -110,27 +110,22 @@ async fn started_work_outlives_its_client_and_delays_the_shutdown_only_with_the_
             "transaction",
             "within",
         ] {
-            for has_option in [true, false] {
-                let locks = LockManager::memory();
-                let mut layer = RunToEnd::new(locks.clone());
-                if has_option {
-                    layer = layer.for_every_lock();
-                }
-                let deposit = Arc::<Deposit>::default();
-                let handler = Arc::clone(&deposit).handle(kind, locks.clone(), db.clone());
-                disconnect(
-                    request(framework, layer, handler),
-                    deposit.started.notified(),
-                )
-                .await;
-                let shutdown = locks
-                    .shutdown(timing::timeout())
-                    .map(|()| deposit.has_finished.load(SeqCst));
-                let finish =
-                    timing::pass(timing::short_body()).map(|()| deposit.may_finish.notify_one());
-                let (has_finished, ()) = tokio::join!(shutdown, finish);
-                assert_eq!(has_finished, has_option, "{framework}, {kind}");
-            }
+            let locks = LockManager::memory();
+            let layer = RunToEnd::new(locks.clone());
+            let deposit = Arc::<Deposit>::default();
+            let handler = Arc::clone(&deposit).handle(kind, locks.clone(), db.clone());
+            disconnect(
+                request(framework, layer, handler),
+                deposit.started.notified(),
+            )
+            .await;
+            let shutdown = locks
+                .shutdown(timing::timeout())
+                .map(|()| deposit.has_finished.load(SeqCst));
+            let finish =
+                timing::pass(timing::short_body()).map(|()| deposit.may_finish.notify_one());
+            let (has_finished, ()) = tokio::join!(shutdown, finish);
+            assert!(has_finished, "{framework}, {kind}");
         }
     }
 }
@@ -146,18 +141,18 @@ async fn a_handler_that_still_waits_for_a_key_is_dropped() {
         let waits = timing::until_async("it waits", async || {
             !locks.snapshot("b").await.unwrap().waiting.is_empty()
         });
-        let layer = RunToEnd::new(locks.clone()).for_every_lock();
+        let layer = RunToEnd::new(locks.clone());
         disconnect(request(framework, layer, handler), waits).await;
         assert_eq!(Arc::strong_count(&deposit), 1, "{framework}");
     }
 }
 
 #[actix_web::test]
-async fn the_option_changes_no_error_of_a_later_call() {
+async fn a_plain_lock_changes_no_error_of_a_later_call() {
     for framework in FRAMEWORKS {
         let locks = LockManager::memory();
         let _holder = locks.lock("busy").acquire().await.unwrap();
-        let layer = RunToEnd::new(locks.clone()).for_every_lock();
+        let layer = RunToEnd::new(locks.clone());
         let handler = async move {
             locks.lock("first").run(async {}).await.unwrap();
             let busy = locks.lock("busy").try_acquire().await;
@@ -190,7 +185,7 @@ async fn max_hold_frees_the_key_of_a_hung_handler_without_a_client() {
                 .await
                 .unwrap_err();
         };
-        let layer = RunToEnd::new(locks.clone()).for_every_lock();
+        let layer = RunToEnd::new(locks.clone());
         disconnect(request(framework, layer, handler), started).await;
         timing::soon("the key is free", locks.lock("a").run(async {}))
             .await

@@ -11,7 +11,6 @@ use lockruntime::backend::{
     Snapshot, Standing, State, Survey, Wakeups, Withdraw, Withdrawn,
 };
 use lockruntime::testing::TestLocks;
-use lockruntime::web::{Scoped, WithManager};
 use lockruntime::{Hold, LockManager, LossReason};
 use tests::{RedisServer, timing};
 
@@ -71,17 +70,6 @@ async fn test_locks_lose_answers_and_wakeups_and_are_mended() {
     assert!(next.is_ok());
     // it has waited for its heartbeat
     assert!(released.elapsed() > Duration::from_millis(100));
-}
-
-#[tokio::test]
-async fn the_future_of_a_scoped_service_has_a_name() {
-    use actix_web::dev::{Service, Transform, fn_service};
-
-    let service = fn_service(|number: u8| std::future::ready(Ok::<_, ()>(number + 1)));
-    let layer = WithManager::new(LockManager::memory());
-    let service = layer.new_transform(service).await.unwrap();
-    let future: Scoped<_> = service.call(1);
-    assert_eq!(future.await, Ok(2));
 }
 
 /// A backend whose signatures have the old types. It notes the name of each ticket that joins or leaves a queue.

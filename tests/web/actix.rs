@@ -5,7 +5,7 @@ use std::net::{Ipv4Addr, SocketAddr};
 use actix_web::middleware::Condition;
 use actix_web::{App, HttpServer};
 use lockruntime::LockManager;
-use lockruntime::web::WithManager;
+use lockruntime::web::RunToEnd;
 use tests::timing;
 
 use crate::actix_app::app;
@@ -19,10 +19,10 @@ async fn serve_with(locks: Option<LockManager>, half_closed: bool) -> (SocketAdd
     let (bank, visits) = bank::open();
     let server = HttpServer::new(move || {
         // `Condition` needs a middleware even if it is disabled
-        let with_manager = WithManager::new(locks.clone().unwrap_or_else(LockManager::memory));
+        let layer = RunToEnd::new(locks.clone().unwrap_or_else(LockManager::memory));
         App::new()
             .configure(app(bank.clone()))
-            .wrap(Condition::new(locks.is_some(), with_manager))
+            .wrap(Condition::new(locks.is_some(), layer))
     });
     let server = server
         .h1_allow_half_closed(half_closed)

@@ -3,7 +3,7 @@
 use std::net::{Ipv4Addr, SocketAddr};
 
 use lockruntime::LockManager;
-use lockruntime::web::WithManager;
+use lockruntime::web::RunToEnd;
 use tokio::net::TcpListener;
 
 use crate::axum_app::app;
@@ -16,7 +16,7 @@ async fn serve(locks: Option<LockManager>) -> (SocketAddr, Visits) {
     let (bank, visits) = bank::open();
     let mut router = app(bank);
     if let Some(locks) = locks {
-        router = router.layer(WithManager::new(locks));
+        router = router.layer(RunToEnd::new(locks));
     }
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))
         .await

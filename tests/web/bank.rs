@@ -1,7 +1,5 @@
 //! A bank where each charge waits for the test to finish it, and reports when it ended.
 
-use std::time::Instant;
-
 use examples::{Bank, Charge};
 use tests::timing;
 use tokio::sync::{mpsc, oneshot};
@@ -12,18 +10,17 @@ pub(crate) struct Visits(mpsc::UnboundedReceiver<Visit>);
 /// One charge. The handler runs until the charge ends.
 pub(crate) struct Visit {
     pub(crate) what: String,
-    pub(crate) began: Instant,
     finish: oneshot::Sender<u64>,
-    ended: oneshot::Receiver<Instant>,
+    ended: oneshot::Receiver<()>,
 }
 
 /// Reports when the charge finishes or is dropped.
-struct End(Option<oneshot::Sender<Instant>>);
+struct End(Option<oneshot::Sender<()>>);
 
 impl Drop for End {
     fn drop(&mut self) {
         // the test may have dropped the receiver
-        self.0.take().map(|ended| ended.send(Instant::now()).ok());
+        self.0.take().map(|ended| ended.send(()).ok());
     }
 }
 
@@ -34,7 +31,6 @@ pub(crate) fn open() -> (Bank, Visits) {
         let (end, ended) = oneshot::channel();
         let visit = Visit {
             what,
-            began: Instant::now(),
             finish,
             ended,
         };
@@ -67,19 +63,11 @@ impl Visits {
 }
 
 impl Visit {
-    /// Lets the charge succeed with this receipt. Returns the time at which the charge ended.
-    pub(crate) async fn finish(self, receipt: u64) -> Instant {
+    /// Lets the charge succeed with this receipt.
+    pub(crate) async fn finish(self, receipt: u64) {
         self.finish.send(receipt).expect("the handler still runs");
         timing::soon("the charge ends", self.ended)
             .await
-            .expect("sent on drop")
-    }
-
-    /// Waits until the handler is dropped. Returns the time of the drop.
-    pub(crate) async fn dropped(self) -> Instant {
-        // `finish` stays alive, so the charge can end only by being dropped
-        timing::soon("the handler is dropped", self.ended)
-            .await
-            .expect("sent on drop")
+            .expect("sent on drop");
     }
 }

@@ -29,8 +29,7 @@ macro_rules! over {
         );
         $crate::cases::over!(@leaves $site:
             a_client_that_leaves_while_it_waits,
-            a_client_that_leaves_while_it_holds,
-            a_client_that_leaves_while_it_holds_lets_the_next_in,
+            a_client_that_leaves_while_it_holds_keeps_the_next_out,
         );
     };
     (@cases $start:ident: $($case:ident,)*) => {
@@ -233,19 +232,7 @@ pub(crate) async fn a_client_that_leaves_while_it_waits(mut site: Site, how: Clo
     assert!(site.visits.is_empty(), "the body of the one that left ran");
 }
 
-pub(crate) async fn a_client_that_leaves_while_it_holds(mut site: Site, how: Close) {
-    let holder = site.post("/boletos/1/pay").await;
-    let visit = site.visits.next("boleto 1").await;
-    assert!(site.is_held("boleto:1"));
-    holder.close(how);
-    visit.dropped().await;
-    timing::until("the lock is free", timing::timeout(), || {
-        !site.is_held("boleto:1")
-    })
-    .await;
-}
-
-pub(crate) async fn a_client_that_leaves_while_it_holds_lets_the_next_in(
+pub(crate) async fn a_client_that_leaves_while_it_holds_keeps_the_next_out(
     mut site: Site,
     how: Close,
 ) {
@@ -253,10 +240,18 @@ pub(crate) async fn a_client_that_leaves_while_it_holds_lets_the_next_in(
     let visit = site.visits.next("boleto 1").await;
     let waiter = site.post("/boletos/1/pay").await;
     site.until_waiting("boleto:1", 1).await;
+    let leaver = site.post("/boletos/1/pay").await;
+    site.until_waiting("boleto:1", 2).await;
+
+    // The server sees the holder's connection close before that of the second waiter.
     holder.close(how);
-    let ended = visit.dropped().await;
-    let next = site.visits.next("boleto 1").await;
-    assert!(next.began >= ended, "two bodies at once");
-    next.finish(11).await;
+    leaver.close(how);
+    timing::until("the leaver's ticket is gone", timing::timeout(), || {
+        site.waiting("boleto:1") == 1
+    })
+    .await;
+    assert!(site.visits.is_empty(), "two bodies at once");
+    visit.finish(10).await;
+    site.visits.next("boleto 1").await.finish(11).await;
     waiter.expect(200).await;
 }

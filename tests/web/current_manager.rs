@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use actix_web::test::{TestRequest, call_service, init_service};
 use axum::{Router, body::Body, extract::Request};
-use lockruntime::web::{RunToEnd, WithManager};
+use lockruntime::web::RunToEnd;
 use lockruntime::{LockError, LockManager, distributed_lock};
 use tests::timing;
 use tokio::sync::mpsc::{UnboundedSender, unbounded_channel};
@@ -71,14 +71,10 @@ async fn it_is_the_manager_of_a_job_or_a_leader() {
 
 #[tokio::test]
 async fn it_is_the_manager_of_an_axum_layer() {
-    let routes = || Router::new().fallback(compare);
-    for mut app in [
-        routes().layer(RunToEnd::new(LockManager::memory())),
-        routes().layer(WithManager::new(LockManager::memory())),
-    ] {
-        let response = app.call(Request::new(Body::empty())).await.unwrap();
-        assert_eq!(response.status(), 200);
-    }
+    let layer = RunToEnd::new(LockManager::memory());
+    let mut app = Router::new().fallback(compare).layer(layer);
+    let response = app.call(Request::new(Body::empty())).await.unwrap();
+    assert_eq!(response.status(), 200);
 }
 
 #[actix_web::test]
@@ -86,7 +82,5 @@ async fn it_is_the_manager_of_an_actix_middleware() {
     let routes = || actix_web::App::new().default_service(actix_web::web::to(compare));
     let request = || TestRequest::default().to_request();
     let app = init_service(routes().wrap(RunToEnd::new(LockManager::memory()))).await;
-    assert_eq!(call_service(&app, request()).await.status(), 200);
-    let app = init_service(routes().wrap(WithManager::new(LockManager::memory()))).await;
     assert_eq!(call_service(&app, request()).await.status(), 200);
 }

@@ -10,7 +10,7 @@ use actix_web::{
     App, Either, HttpRequest, HttpResponse, HttpServer, Responder, ResponseError, post, route,
     routes,
 };
-use lockruntime::web::WithManager;
+use lockruntime::web::RunToEnd;
 use lockruntime::{LockError, LockManager, distributed_lock};
 use tests::rival::{Rival, refused};
 
@@ -135,7 +135,7 @@ fn serve(rival: &Rival) -> SocketAddr {
     let rival = rival.clone();
     let server = HttpServer::new(move || {
         let scope = web::scope("")
-            .wrap(WithManager::new(rival.locks().clone()))
+            .wrap(RunToEnd::new(rival.locks().clone()))
             .service(response)
             .service(opaque)
             .service(opaque_path)

@@ -8,7 +8,7 @@ use ::axum::middleware::{Next, from_fn};
 use ::axum::response::{ErrorResponse, Html, IntoResponse, Response};
 use ::axum::routing::post;
 use ::axum::{Router, debug_handler};
-use lockruntime::web::WithManager;
+use lockruntime::web::RunToEnd;
 use lockruntime::{LockError, LockManager, distributed_lock};
 use tests::rival::{Rival, refused};
 use tokio::net::TcpListener;
@@ -158,7 +158,7 @@ async fn serve(rival: &Rival) -> SocketAddr {
         .route("/debug_5", post(debug_below))
         .route("/debug_opaque", post(debug_opaque))
         .route("/generic", post(generic::<App>))
-        .layer(WithManager::new(rival.locks().clone()));
+        .layer(RunToEnd::new(rival.locks().clone()));
     let rival = rival.clone();
     let router = Router::new()
         .route("/from_state", post(from_state))

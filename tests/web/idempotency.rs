@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
-use lockruntime::LockManager;
 use lockruntime::web::IdempotencyKeys;
+use lockruntime::{LockManager, OnInterrupted};
 use tests::{RedisServer, timing};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
@@ -87,7 +87,7 @@ async fn over_axum(locks: LockManager, shared: Shared) -> SocketAddr {
 
     let user = |request: &Parts| {
         let user = request.headers.get("user");
-        user.map_or_else(String::new, |user| format!("{user:?}"))
+        Some(format!("{user:?}"))
     };
     let pay = async |State(shared): State<Shared>, content: String| {
         let run = shared.run();
@@ -116,7 +116,11 @@ async fn over_axum(locks: LockManager, shared: Shared) -> SocketAddr {
         .route("/busy", post(busy))
         .route("/stream", post(stream))
         .route("/compressed", post(compressed))
-        .layer(IdempotencyKeys::new(locks, DAY, user).required())
+        .layer(
+            IdempotencyKeys::per_user(locks, DAY, user)
+                .on_interrupted(OnInterrupted::Run)
+                .required(),
+        )
         .with_state(shared);
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))
         .await
@@ -130,9 +134,9 @@ async fn over_actix(locks: LockManager, shared: Shared) -> SocketAddr {
     use actix_web::web::{self, Bytes, Data};
     use actix_web::{App, HttpRequest, HttpResponse, HttpResponseBuilder, HttpServer};
 
-    fn user(request: &HttpRequest) -> String {
+    fn user(request: &HttpRequest) -> Option<String> {
         let user = request.headers().get("user");
-        user.map_or_else(String::new, |user| format!("{user:?}"))
+        Some(format!("{user:?}"))
     }
     async fn pay(shared: Data<Shared>, content: String) -> HttpResponse {
         let run = shared.run();
@@ -172,7 +176,11 @@ async fn over_actix(locks: LockManager, shared: Shared) -> SocketAddr {
             .route("/busy", web::post().to(busy))
             .route("/stream", web::post().to(stream))
             .route("/compressed", web::post().to(compressed))
-            .wrap(IdempotencyKeys::new(locks.clone(), DAY, user).required())
+            .wrap(
+                IdempotencyKeys::per_user(locks.clone(), DAY, user)
+                    .on_interrupted(OnInterrupted::Run)
+                    .required(),
+            )
     });
     let server = server
         .workers(1)

@@ -11,9 +11,9 @@ use flate2::Compression;
 use flate2::write::{GzEncoder, ZlibEncoder};
 use futures_util::{Stream, StreamExt, stream};
 use http_body_util::BodyExt;
-use lockruntime::LockManager;
 use lockruntime::testing::TestLocks;
 use lockruntime::web::IdempotencyKeys;
+use lockruntime::{LockManager, OnInterrupted};
 use tests::RedisServer;
 use tokio::sync::Notify;
 use tower_service::Service;
@@ -59,7 +59,8 @@ fn paused<F: FnOnce() -> io::Result<Bytes>>(
 
 /// An axum app without a server.
 fn app(locks: LockManager, body: fn() -> Body) -> impl AsyncFnMut() -> axum::response::Response {
-    let keys = IdempotencyKeys::new(locks, DAY, |_: &Parts| String::new());
+    let keys = IdempotencyKeys::per_user(locks, DAY, |_: &Parts| Some("ana".to_owned()))
+        .on_interrupted(OnInterrupted::Run);
     let mut app = axum::Router::new()
         .fallback(move || ready(body()))
         .layer(keys);

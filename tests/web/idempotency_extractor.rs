@@ -5,7 +5,7 @@ use axum::{
     Router,
     routing::{any, post},
 };
-use lockruntime::web::{IdempotencyKey, OptionalIdempotencyKey, WithManager};
+use lockruntime::web::{IdempotencyKey, OptionalIdempotencyKey, RunToEnd};
 use lockruntime::{LockError, LockManager, distributed_lock};
 
 use crate::idempotency_site::{Settings, Site, receipt};
@@ -25,6 +25,10 @@ async fn without_when(key: OptionalIdempotencyKey) -> Result<String, LockError> 
     Ok(receipt().await)
 }
 
+async fn option(key: Option<IdempotencyKey>) -> Result<String, LockError> {
+    optional(OptionalIdempotencyKey(key)).await
+}
+
 async fn echo(key: IdempotencyKey) -> String {
     key.to_string()
 }
@@ -36,7 +40,6 @@ async fn sites() -> [Site; 2] {
         header: Some("X-Key"),
         ..plain
     };
-    let option = |key: Option<IdempotencyKey>| optional(OptionalIdempotencyKey(key));
     let axum = Router::new()
         .route("/required", post(required))
         .route("/optional", post(optional))
@@ -44,15 +47,16 @@ async fn sites() -> [Site; 2] {
         .route("/without-when", post(without_when))
         .route("/layer", post(receipt).layer(plain.axum(locks())))
         .route("/renamed", any(echo).layer(renamed.axum(locks())))
-        .layer(WithManager::new(locks()));
+        .layer(RunToEnd::new(locks()));
     let actix = move |app: &mut web::ServiceConfig| {
         let routes = web::scope("")
             .route("/required", web::to(required))
             .route("/optional", web::to(optional))
+            .route("/option", web::to(option))
             .route("/without-when", web::to(without_when))
             .route("/layer", web::to(receipt).wrap(plain.actix(locks())))
             .route("/renamed", web::to(echo).wrap(renamed.actix(locks())));
-        app.service(routes.wrap(WithManager::new(locks())));
+        app.service(routes.wrap(RunToEnd::new(locks())));
     };
     Site::both(axum, actix).await
 }
@@ -73,14 +77,24 @@ async fn a_key_pays_once_with_or_without_its_quotes() {
 }
 
 #[tokio::test]
-async fn an_invalid_key_gets_the_400_of_the_layer_even_if_it_is_optional() {
+async fn any_value_that_is_not_empty_is_a_key_that_pays_once() {
     for site in sites().await {
-        for (key, words) in [
-            ("cobrança-17", "'ç' (U+00E7) at position 7"),
-            ("\"\"", "is empty"),
-            ("", "is empty"),
-            ("\"8e03", "quote"),
-        ] {
+        for path in ["/required", "/option", "/layer"] {
+            let mut receipts = std::collections::HashSet::new();
+            for key in ["cobrança-1", "cobranéa-1", "\"8e03", "a\tb", "a b"] {
+                let first = site.post(path, key, &[], "").await;
+                first.assert_fresh(200);
+                assert_eq!(site.post(path, key, &[], "").await.body, first.body);
+                assert!(receipts.insert(first.body), "{path}: {key}");
+            }
+        }
+    }
+}
+
+#[tokio::test]
+async fn an_empty_key_gets_the_400_of_the_layer_even_if_it_is_optional() {
+    for site in sites().await {
+        for (key, words) in [("\"\"", "is empty"), ("", "is empty")] {
             let of_layer = site.post("/layer", key, &[], "").await;
             for path in ["/required", "/optional"] {
                 let refused = site.post(path, key, &[], "").await;
@@ -109,8 +123,8 @@ async fn requests_without_a_key_never_share_a_result() {
 async fn an_option_in_axum_only_excuses_a_missing_key() {
     let [axum, _] = sites().await;
     axum.request("POST /option", &[]).await.assert_fresh(200);
-    let refused = axum.post("/option", "cobrança-17", &[], "").await;
-    refused.assert_problem(400, "U+00E7");
+    let refused = axum.post("/option", "", &[], "").await;
+    refused.assert_problem(400, "is empty");
 }
 
 #[tokio::test]

@@ -12,7 +12,7 @@ use axum::routing::{MethodRouter, post};
 use axum::{Router, extract::State};
 use lockruntime::testing::TestLocks;
 use lockruntime::web::{IdempotencyKeys, RunToEnd};
-use lockruntime::{LockError, distributed_lock, start_effect};
+use lockruntime::{LockError, OnInterrupted, distributed_lock, start_effect};
 use tower_service::Service;
 
 use crate::idempotency_site::DAY;
@@ -52,12 +52,13 @@ async fn retry(handler: MethodRouter<Arc<Shop>>, rule: Rule) -> (u16, u32, u32) 
     let process = TestLocks::new();
     let locks = process.manager();
     let shop = Arc::new(Shop::default());
-    let keys = IdempotencyKeys::per_user(locks.clone(), DAY, |_: &Parts| Some("ana".into()));
+    let keys = IdempotencyKeys::per_user(locks.clone(), DAY, |_: &Parts| Some("ana".into()))
+        .on_interrupted(OnInterrupted::Run);
     let mut app: Router = Router::new()
         .route("/", handler)
         .with_state(Arc::clone(&shop))
         .layer(keys.store_if(rule))
-        .layer(RunToEnd::new(locks.clone()).for_every_lock());
+        .layer(RunToEnd::new(locks.clone()));
     let mut send = async || {
         let request = Request::post("/").header("Idempotency-Key", "8e03");
         app.call(request.body(Body::empty()).unwrap())

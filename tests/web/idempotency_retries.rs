@@ -38,26 +38,6 @@ async fn every_key_that_the_draft_allows_works() {
 }
 
 #[tokio::test]
-async fn the_refusal_of_a_key_names_what_is_wrong() {
-    for framework in FRAMEWORKS {
-        let site = counting(framework, LockManager::memory(), Settings::default()).await;
-        for (key, words) in [
-            ("\"café\"", "'é' (U+00E9) at position 5"),
-            ("a\tb", "(U+0009) at position 2"),
-            ("\"\"", "is empty"),
-            ("\"a", "must end with one"),
-            (r#""a"b""#, "escape a quote as"),
-            (r#""a\b""#, "and a backslash as"),
-        ] {
-            site.post("/", key, &[], "")
-                .await
-                .assert_problem(400, words);
-        }
-        assert_eq!(site.runs(), 0);
-    }
-}
-
-#[tokio::test]
 async fn a_form_with_a_new_boundary_is_the_same_request() {
     for framework in FRAMEWORKS {
         let server = RedisServer::start();

@@ -9,7 +9,7 @@ use axum::response::Response;
 use axum::{Router, routing::post};
 use futures_util::{FutureExt, TryFutureExt, stream};
 use lockruntime::web::LockProblem;
-use lockruntime::{LockError, LockManager, OnInterrupted};
+use lockruntime::{LockError, LockManager};
 
 use crate::idempotency_site::{FRAMEWORKS, Framework, Reply, Seen, Settings, Site, receipt};
 
@@ -74,17 +74,13 @@ async fn a_service_can_protect_put_skip_anonymous_requests_and_not_store_400() {
 
 #[tokio::test]
 async fn an_error_after_a_charge_runs_again_unless_the_service_stores_5xx() {
-    let refusing = Settings {
-        on_interrupted: Some(OnInterrupted::Refuse),
-        ..Settings::default()
-    };
+    let running = Settings::default();
     let storing = Settings {
         store_if: Some(|status, by_default| by_default || status >= 500),
-        ..refusing
+        ..running
     };
     for framework in FRAMEWORKS {
-        for (settings, status, charges) in
-            [(refusing, 502, 3), (storing, 502, 1), (storing, 503, 1)]
+        for (settings, status, charges) in [(running, 502, 3), (storing, 502, 1), (storing, 503, 1)]
         {
             let site = start(framework, settings).await;
             let header = format!("status: {status}");

@@ -49,9 +49,12 @@ impl Settings {
         self,
         locks: LockManager,
     ) -> IdempotencyKeys<impl Fn(&Parts) -> String + Clone> {
-        self.apply(IdempotencyKeys::per_user(locks, DAY, |request: &Parts| {
-            (!request.headers.contains_key("anonymous")).then(|| "ana".into())
-        }))
+        self.apply(
+            IdempotencyKeys::per_user(locks, DAY, |request: &Parts| {
+                (!request.headers.contains_key("anonymous")).then(|| "ana".into())
+            })
+            .on_interrupted(OnInterrupted::Run),
+        )
     }
 
     /// See [`axum`](Self::axum).
@@ -59,13 +62,12 @@ impl Settings {
         self,
         locks: LockManager,
     ) -> IdempotencyKeys<impl Fn(&HttpRequest) -> String + Clone> {
-        self.apply(IdempotencyKeys::per_user(
-            locks,
-            DAY,
-            |request: &HttpRequest| {
+        self.apply(
+            IdempotencyKeys::per_user(locks, DAY, |request: &HttpRequest| {
                 (!request.headers().contains_key("anonymous")).then(|| "ana".into())
-            },
-        ))
+            })
+            .on_interrupted(OnInterrupted::Run),
+        )
     }
 
     fn apply<U>(self, mut keys: IdempotencyKeys<U>) -> IdempotencyKeys<U> {

@@ -17,8 +17,8 @@ use crate::idempotency_site::{DAY, Site, receipt};
 #[derive(Clone)]
 struct User(String);
 
-/// Authentication runs before the layer, except at `/late`. `/public` allows anonymous requests,
-/// and `/new` uses that constructor. Each test has its own `header`, by which it finds its warnings.
+/// Authentication runs before the layer, except at `/late`. `/public` allows anonymous requests.
+/// Each test has its own `header`, by which it finds its warnings.
 async fn sites(header: &'static str) -> [Site; 2] {
     logs::listen();
     Site::both(axum_routes(header), move |app| actix_routes(app, header)).await
@@ -63,27 +63,21 @@ fn axum_routes(header: &str) -> Router {
         request
     });
     let user = |request: &Parts| request.extensions.get().map(|User(name)| name.clone());
-    let name = move |request: &Parts| user(request).unwrap_or_default();
     let locks = LockManager::memory();
-    let keys = IdempotencyKeys::per_user(locks.clone(), DAY, user).header(header);
+    let keys = IdempotencyKeys::per_user(locks.clone(), DAY, user)
+        .on_interrupted(OnInterrupted::Run)
+        .header(header);
     let public = keys.clone().required().allow_anonymous();
-    let new = IdempotencyKeys::new(locks, DAY, name).header(header);
     let mut routes = Router::new();
     for setting in SETTINGS {
-        routes = routes
-            .route(
-                &format!("/per_user/{setting}"),
-                post(receipt).layer(apply(setting, &keys)),
-            )
-            .route(
-                &format!("/new/{setting}"),
-                post(receipt).layer(apply(setting, &new)),
-            );
+        routes = routes.route(
+            &format!("/per_user/{setting}"),
+            post(receipt).layer(apply(setting, &keys)),
+        );
     }
     routes
         .route("/early", post(receipt).layer(keys.clone()))
         .route("/public", post(receipt).layer(public))
-        .route("/new", post(receipt).layer(new))
         .layer(sign_in.clone())
         .route("/late", post(receipt).layer((keys, sign_in)))
 }
@@ -97,21 +91,18 @@ fn actix_routes(app: &mut web::ServiceConfig, header: &str) {
         next.call(request)
     }
     let user = |request: &HttpRequest| request.extensions().get().map(|User(name)| name.clone());
-    let name = move |request: &HttpRequest| user(request).unwrap_or_default();
     let locks = LockManager::memory();
-    let keys = IdempotencyKeys::per_user(locks.clone(), DAY, user).header(header);
+    let keys = IdempotencyKeys::per_user(locks.clone(), DAY, user)
+        .on_interrupted(OnInterrupted::Run)
+        .header(header);
     let public = keys.clone().required().allow_anonymous();
-    let new = IdempotencyKeys::new(locks, DAY, name).header(header);
     let at = |path: &str| web::resource(path).to(receipt);
     for setting in SETTINGS {
         let per_user = at(&format!("/per_user/{setting}")).wrap(apply(setting, &keys));
-        let new = at(&format!("/new/{setting}")).wrap(apply(setting, &new));
-        app.service(per_user.wrap_fn(sign_in))
-            .service(new.wrap_fn(sign_in));
+        app.service(per_user.wrap_fn(sign_in));
     }
     app.service(at("/early").wrap(keys.clone()).wrap_fn(sign_in))
         .service(at("/public").wrap(public).wrap_fn(sign_in))
-        .service(at("/new").wrap(new).wrap_fn(sign_in))
         .service(at("/late").wrap_fn(sign_in).wrap(keys));
 }
 
@@ -152,10 +143,10 @@ async fn a_response_is_only_replayed_to_its_own_user() {
 
 #[tokio::test]
 async fn with_each_setting_two_users_of_one_key_get_their_own_responses() {
-    let paths = SETTINGS.map(|it| [format!("/per_user/{it}"), format!("/new/{it}")]);
+    let paths = SETTINGS.map(|it| format!("/per_user/{it}"));
     for header in ["idempotency-key", "x-two-users"] {
         for site in sites(header).await {
-            for path in paths.as_flattened() {
+            for path in &paths {
                 let target = format!("POST {path}");
                 let key = format!("{header}: {path}");
                 let pay = async |user| site.request(&target, &[&key, user]).await;
@@ -182,24 +173,4 @@ async fn allowed_anonymous_requests_run_with_nothing_stored_or_replayed() {
         pay(&["user: ana"]).await.assert_problem(400, "x-public");
     }
     assert!(logs::warnings_about(&["x-public"]).is_empty());
-}
-
-#[tokio::test]
-async fn with_new_an_empty_name_keeps_working_and_warns_once() {
-    for site in sites("x-empty").await {
-        let pay = async || site.request("POST /new", &["x-empty: k"]).await;
-        let first = pay().await;
-        pay().await.assert_replay(200, first.body);
-    }
-    assert_one_warning_per_site("x-empty", "per_user");
-}
-
-#[tokio::test]
-async fn both_constructors_use_the_same_keys() {
-    for site in sites("x-both").await {
-        let headers = ["x-both: k", "user: ana"];
-        site.request("POST /new", &headers).await.assert_fresh(200);
-        let reused = site.request("POST /early", &headers).await;
-        reused.assert_problem(422, "lock-other-request");
-    }
 }

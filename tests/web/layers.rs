@@ -68,8 +68,11 @@ async fn status(router: &Router) -> StatusCode {
     response.await.unwrap().status()
 }
 
-fn keys(locks: &LockManager) -> IdempotencyKeys<fn(&Parts) -> String> {
-    IdempotencyKeys::new(locks.clone(), timing::timeout() * 10, |_| String::new())
+fn keys(locks: &LockManager) -> IdempotencyKeys<impl Fn(&Parts) -> String + Clone + use<>> {
+    IdempotencyKeys::per_user(locks.clone(), timing::timeout() * 10, |_: &Parts| {
+        Some("ana".to_owned())
+    })
+    .on_interrupted(OnInterrupted::Run)
 }
 
 /// One test for all cases, because it counts the lines of the process's log.
@@ -87,11 +90,12 @@ async fn run_to_end_keeps_the_task_local_values_inside_of_it_and_explains_a_pani
             let (own, layer) = (Arc::clone(&books), RunToEnd::new(locks.clone()));
             if case.starts_with("actix") {
                 let has_keys = case != "actix";
-                let keys = IdempotencyKeys::new(
+                let keys = IdempotencyKeys::per_user(
                     locks,
                     timing::timeout() * 10,
-                    |_: &actix_web::HttpRequest| String::new(),
-                );
+                    |_: &actix_web::HttpRequest| Some("ana".to_owned()),
+                )
+                .on_interrupted(OnInterrupted::Run);
                 let handler = actix_web::web::post().to(move || {
                     let books = Arc::clone(&own);
                     async move {
@@ -154,8 +158,8 @@ async fn run_to_end_keeps_the_task_local_values_inside_of_it_and_explains_a_pani
 }
 
 #[tokio::test]
-async fn a_panic_only_refuses_the_retry_if_it_is_caught_outside_of_the_keys() {
-    for (is_outside, retry, charges) in [(true, 409, 1), (false, 500, 2)] {
+async fn a_panic_refuses_the_retry_wherever_it_is_caught() {
+    for is_outside in [true, false] {
         let count = Arc::new(AtomicU32::new(0));
         let own = Arc::clone(&count);
         let router = Router::new().fallback(async move || -> StatusCode {
@@ -172,8 +176,8 @@ async fn a_panic_only_refuses_the_retry_if_it_is_caught_outside_of_the_keys() {
             false => router.layer(catch).layer(keys),
         };
         assert_eq!(status(&router).await, 500);
-        assert_eq!(status(&router).await, retry);
-        assert_eq!(count.load(Ordering::SeqCst), charges);
+        assert_eq!(status(&router).await, 409);
+        assert_eq!(count.load(Ordering::SeqCst), 1);
     }
 }
 

@@ -87,7 +87,7 @@ async fn pay(bank: &Bank) -> Result<(), LockError> {
 
 /// Serves `count` requests, signals a deploy after one second, and returns their sorted statuses.
 async fn deploy(locks: &LockManager, routes: Router, count: usize) -> Vec<u16> {
-    let mut app = routes.layer(RunToEnd::new(locks.clone()).for_every_lock());
+    let mut app = routes.layer(RunToEnd::new(locks.clone()));
     let mut statuses = Vec::new();
     let server = async |_stop| {
         let requests = (0..count).map(|_| tokio::spawn(app.call(Request::new(Body::empty()))));
@@ -180,7 +180,7 @@ async fn the_task_does_not_protect_the_callback_from_a_disconnect() {
         };
         cache.fill(1, callback).await
     };
-    let layer = RunToEnd::new(process.manager().clone()).for_every_lock();
+    let layer = RunToEnd::new(process.manager().clone());
     let mut app: Router = Router::new().fallback(handler).layer(layer);
     let request = app.call(Request::new(Body::empty()));
     assert!(tokio::time::timeout(CHARGE / 2, request).await.is_err());

@@ -30,6 +30,7 @@ mod forms_axum;
 mod idempotency;
 mod idempotency_bodies;
 mod idempotency_extractor;
+mod idempotency_failures;
 mod idempotency_half_way;
 mod idempotency_interrupted;
 mod idempotency_places;

@@ -7,7 +7,7 @@ use axum::http::{Request, request::Parts};
 use axum::routing::post;
 use lockruntime::testing::TestLocks;
 use lockruntime::web::{IdempotencyKeys, RunToEnd};
-use lockruntime::{LockError, distributed_lock};
+use lockruntime::{LockError, OnInterrupted, distributed_lock};
 use tests::logs;
 use tower_service::Service;
 
@@ -31,8 +31,11 @@ async fn only_the_handlers_own_locks_count_as_held() {
     let mut router: axum::Router = axum::Router::new()
         .route("/credit", post(credit))
         .route("/transfer", post(transfer))
-        .layer(IdempotencyKeys::per_user(locks.clone(), minute, user))
-        .layer(RunToEnd::new(locks.clone()).for_every_lock());
+        .layer(
+            IdempotencyKeys::per_user(locks.clone(), minute, user)
+                .on_interrupted(OnInterrupted::Run),
+        )
+        .layer(RunToEnd::new(locks.clone()));
     for (path, expected) in [("/credit", 0), ("/transfer", 1)] {
         let guard = locks.lock("layered:wanted").acquire().await.unwrap();
         let request = Request::post(path).header("Idempotency-Key", path);

@@ -13,7 +13,7 @@ use axum::{Router, routing::post};
 use futures_util::{future, stream};
 use lockruntime::testing::TestLocks;
 use lockruntime::web::IdempotencyKeys;
-use lockruntime::{LockError, LockManager, distributed_lock};
+use lockruntime::{LockError, LockManager, OnInterrupted, distributed_lock};
 use tower_service::Service;
 
 const DAY: Duration = Duration::from_secs(24 * 60 * 60);
@@ -27,8 +27,9 @@ async fn text(response: impl IntoResponse) -> String {
     String::from_utf8(body.await.unwrap().into()).unwrap()
 }
 
-fn keys(locks: &LockManager) -> IdempotencyKeys<fn(&Parts) -> String> {
-    IdempotencyKeys::new(locks.clone(), DAY, |_| String::new())
+fn keys(locks: &LockManager) -> IdempotencyKeys<impl Fn(&Parts) -> String + Clone + use<>> {
+    IdempotencyKeys::per_user(locks.clone(), DAY, |_: &Parts| Some("ana".to_owned()))
+        .on_interrupted(OnInterrupted::Run)
 }
 
 async fn send(mut app: Router, key: &str, kind: &str, body: String) -> Response {

@@ -65,9 +65,8 @@ impl LockManager {
     /// 1. At the signal, [`is_shutting_down`](Self::is_shutting_down) becomes true. Requests still
     ///    get their locks.
     /// 2. When the requests from before the signal have finished, or after a quarter of the budget,
-    ///    [`shutdown`](Self::shutdown) starts with the remaining time. A handler whose protected
-    ///    work has started gets its later locks. Others get [`LockError::ShuttingDown`], and under
-    ///    `for_every_lock` also from `within`.
+    ///    [`shutdown`](Self::shutdown) starts with the remaining time. A handler that has acquired
+    ///    a lock gets its later ones. Others get [`LockError::ShuttingDown`], also from `within`.
     /// 3. `serve` returns when the server and all started work have finished. If the budget runs
     ///    out first, it logs a warning, drops the server and returns `Ok(())`. Another warning
     ///    counts the results of `once` that the backend hasn't confirmed, or else the other

@@ -1,6 +1,6 @@
 //! Counts the effects of one attempt, and remembers those of the attempts inside it.
 
-use std::sync::atomic::{AtomicU64, Ordering::SeqCst};
+use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering::SeqCst};
 use std::sync::{Arc, Mutex};
 
 use super::{AttemptEnd, OnceCall};
@@ -18,6 +18,42 @@ pub(crate) struct Effects {
     /// The inner calls that have started an effect, and that a retry would run again. They are
     /// noted at the effect's start, because one in another task may outlive this function.
     inner_calls: Mutex<Vec<Arc<OnceCall>>>,
+    /// Only a middleware's call uses this.
+    pub(crate) handler: HandlerWork,
+}
+
+/// What a middleware knows of its handler's work, including that of the functions inside it.
+#[derive(Debug, Default)]
+pub(crate) struct HandlerWork {
+    has_started_effect: AtomicBool,
+    effects: AtomicU32,
+    has_stopped_half_way: AtomicBool,
+}
+
+impl HandlerWork {
+    pub(crate) fn note_effect(&self) {
+        self.effects.fetch_add(1, SeqCst);
+        self.has_started_effect.store(true, SeqCst);
+    }
+
+    pub(crate) fn note_taken_back(&self) {
+        self.effects.fetch_sub(1, SeqCst);
+    }
+
+    /// A call has failed after locked work had started, and its error has no field that says so.
+    pub(crate) fn note_half_way(&self) {
+        self.has_stopped_half_way.store(true, SeqCst);
+    }
+
+    #[cfg(any(feature = "actix", feature = "axum"))]
+    pub(crate) fn has_taken_all_back(&self) -> bool {
+        self.has_started_effect.load(SeqCst) && self.effects.load(SeqCst) == 0
+    }
+
+    #[cfg(any(feature = "actix", feature = "axum"))]
+    pub(crate) fn has_stopped_half_way(&self) -> bool {
+        self.has_stopped_half_way.load(SeqCst)
+    }
 }
 
 impl Effects {
@@ -26,9 +62,10 @@ impl Effects {
         self.update_while_open(|count| count + 1)
     }
 
-    /// Undoes one successful [`try_start`](Self::try_start), unless the function has finished.
-    pub(crate) fn take_back(&self) {
-        self.update_while_open(|count| count - 1);
+    /// Undoes one successful [`try_start`](Self::try_start), or returns `false` if the function
+    /// has finished.
+    pub(crate) fn take_back(&self) -> bool {
+        self.update_while_open(|count| count - 1)
     }
 
     /// Notes that the function has finished. Returns whether it has left any effects.

@@ -2,19 +2,13 @@
 //!
 //! `actix_web::Result<T>` works by itself, because `actix_web::Error` implements `From` for every `ResponseError`.
 
-use std::future::{Ready, ready};
-use std::task::{Context, Poll};
-
-use actix_web::dev::{Service, Transform};
 use actix_web::http::{StatusCode, header};
 use actix_web::web::Data;
 use actix_web::{HttpResponse, ResponseError};
-use tokio::task::futures::TaskLocalFuture;
 
-use super::{PROBLEM_JSON, Refusal, ScopedService, WithManager, retry_after};
+use super::{PROBLEM_JSON, Refusal, retry_after};
 use crate::__private::{AsManager, Call, FromLockError};
 use crate::error::LockError;
-use crate::manager::{self, LockManager};
 use crate::token::FencingToken;
 
 fn status(refusal: &Refusal) -> StatusCode {
@@ -62,32 +56,6 @@ impl From<LockError> for HttpResponse {
 impl FromLockError for HttpResponse {
     fn from_lock_error(error: LockError) -> Self {
         error.into()
-    }
-}
-
-impl<S: Service<R>, R> Transform<S, R> for WithManager {
-    type Response = S::Response;
-    type Error = S::Error;
-    type Transform = ScopedService<S>;
-    type InitError = ();
-    type Future = Ready<Result<Self::Transform, Self::InitError>>;
-
-    fn new_transform(&self, service: S) -> Self::Future {
-        ready(Ok(self.around(service)))
-    }
-}
-
-impl<S: Service<R>, R> Service<R> for ScopedService<S> {
-    type Response = S::Response;
-    type Error = S::Error;
-    type Future = TaskLocalFuture<LockManager, S::Future>;
-
-    fn poll_ready(&self, context: &mut Context<'_>) -> Poll<Result<(), Self::Error>> {
-        self.inner.poll_ready(context)
-    }
-
-    fn call(&self, request: R) -> Self::Future {
-        manager::scoped(&self.locks, || self.inner.call(request))
     }
 }
 

@@ -1,20 +1,15 @@
 //! Errors as axum responses.
 
 use std::sync::Arc;
-use std::task::{Context, Poll};
 
 use axum::Json;
 use axum_core::body::Body;
 use axum_core::response::{IntoResponse, Response};
 use http::{HeaderValue, StatusCode, header};
-use tokio::task::futures::TaskLocalFuture;
-use tower_layer::Layer;
-use tower_service::Service;
 
-use super::{PROBLEM_JSON, Refusal, ScopedService, WithManager, retry_after};
+use super::{PROBLEM_JSON, Refusal, retry_after};
 use crate::__private::{ErrorHint, FromLockError, FromRefusal};
 use crate::error::LockError;
-use crate::manager::{self, LockManager};
 use crate::token::FencingToken;
 
 fn status(refusal: &Refusal) -> StatusCode {
@@ -108,33 +103,10 @@ impl FromLockError for (StatusCode, String) {
     }
 }
 
-impl<S> Layer<S> for WithManager {
-    type Service = ScopedService<S>;
-
-    fn layer(&self, inner: S) -> Self::Service {
-        self.around(inner)
-    }
-}
-
-impl<S: Service<R>, R> Service<R> for ScopedService<S> {
-    type Response = S::Response;
-    type Error = S::Error;
-    type Future = TaskLocalFuture<LockManager, S::Future>;
-
-    fn poll_ready(&mut self, context: &mut Context<'_>) -> Poll<Result<(), Self::Error>> {
-        self.inner.poll_ready(context)
-    }
-
-    fn call(&mut self, request: R) -> Self::Future {
-        let Self { inner, locks } = self;
-        manager::scoped(locks, || inner.call(request))
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use std::pin::pin;
-    use std::task::Waker;
+    use std::task::{Context, Poll, Waker};
     use std::time::Duration;
 
     use http_body::Body as _;

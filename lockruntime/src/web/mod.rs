@@ -17,8 +17,7 @@
 //!
 //! | Layer | What it does |
 //! |---|---|
-//! | [`RunToEnd`] | gives handlers their manager, and lets a function with `once` finish even if its client disconnects |
-//! | [`WithManager`] | only gives handlers their manager. Without one of the two, handlers use the process's default manager |
+//! | [`RunToEnd`] | gives handlers their manager, and lets one that has acquired a lock finish even if its client disconnects. Without it, handlers use the process's default manager |
 //! | [`IdempotencyKeys`] | replays the first response if a request with the `Idempotency-Key` header is retried |
 //!
 //! Their [order](crate::guide::idempotency#the-order-of-layers) matters. To read the
@@ -54,7 +53,7 @@
 //! | `lock-interrupted` | `Interrupted` |
 //! | `lock-no-result` | `NoResult` or `AlreadyDone` |
 //! | `lock-misconfigured` | any other `LockError` |
-//! | `idempotency-key` | a missing or invalid `Idempotency-Key` (400) |
+//! | `idempotency-key` | a missing or empty `Idempotency-Key` (400) |
 //! | `idempotency-no-user` | a request with that header, but without a user (403) |
 //! | `idempotency-too-large` | a body above the limit of [`IdempotencyKeys`] (413) |
 //! | `idempotency-incomplete` | a body that this layer couldn't read to its end (400) |
@@ -71,7 +70,7 @@
 //! connection, until its `wait` runs out.
 //!
 //! A dropped function may have charged the bank already, or have a write in flight. To let it
-//! finish, add [`RunToEnd`] with [`for_every_lock`](RunToEnd::for_every_lock).
+//! finish, add [`RunToEnd`].
 
 #[cfg(feature = "actix")]
 mod actix;
@@ -91,8 +90,6 @@ mod refusal;
 mod response;
 #[cfg(any(feature = "actix", feature = "axum"))]
 mod run_to_end;
-#[cfg(any(feature = "actix", feature = "axum"))]
-mod scope;
 
 #[cfg(feature = "dashboard")]
 pub use dashboard::Dashboard;
@@ -109,11 +106,7 @@ pub use problem::LockProblem;
 use refusal::{PROBLEM_JSON, Refusal, retry_after};
 #[cfg(any(feature = "actix", feature = "axum"))]
 pub use run_to_end::{RunToEnd, RunToEndService};
-#[cfg(any(feature = "actix", feature = "axum"))]
-pub use scope::{ScopedService, WithManager};
 
-#[cfg(any(feature = "actix", feature = "axum"))]
-pub use crate::deprecated::web::*;
 #[cfg(doc)]
 use crate::error::LockError;
 pub use crate::signal::shutdown_signal;

@@ -9,12 +9,34 @@ use crate::key::LockKey;
 pub(super) const PROBLEM_JSON: &str = "application/problem+json";
 
 tokio::task_local! {
-    pub(super) static REFUSED_WITH: Cell<Option<u16>>;
+    pub(super) static REFUSED_WITH: Cell<Noted>;
 }
 
-/// Tells the idempotency layer around this handler, if any, that a refusal has this status.
-pub(super) fn note(status: u16) {
-    let _no_layer = REFUSED_WITH.try_with(|refused| refused.set(Some(status)));
+/// The statuses of our errors that a handler has converted to responses.
+#[derive(Clone, Copy, Default)]
+pub(super) struct Noted {
+    /// The status of the last error that [invites a retry](Refusal::invites_a_retry).
+    pub(super) retry: Option<u16>,
+    /// The status of the last error, if that [precedes a start](Refusal::precedes_a_start).
+    pub(super) unstarted: Option<u16>,
+}
+
+impl Noted {
+    #[cfg(any(feature = "actix", feature = "axum"))]
+    pub(super) fn retry(status: u16) -> Self {
+        Self {
+            retry: Some(status),
+            unstarted: Some(status),
+        }
+    }
+}
+
+/// Tells the idempotency layer around this handler, if any, about an error.
+pub(super) fn note(mut noted: Noted) {
+    let _no_layer = REFUSED_WITH.try_with(|earlier| {
+        noted.retry = noted.retry.or(earlier.get().retry);
+        earlier.set(noted);
+    });
 }
 
 /// What a client sees of an error.
@@ -43,13 +65,20 @@ impl Refusal {
         detail: "The service is misconfigured, so this step didn't start.",
     };
 
-    /// Also tells [`IdempotencyKeys`](super::IdempotencyKeys) about a refusal that it must not store.
+    /// Also tells [`IdempotencyKeys`](super::IdempotencyKeys) about a refusal that it must not
+    /// store, or that needs no mark.
     pub(super) fn of(error: &LockError) -> Self {
+        let refusal = Self::of_handler(error);
+        note(Noted {
+            retry: refusal.invites_a_retry().then_some(refusal.status),
+            unstarted: refusal.precedes_a_start().then_some(refusal.status),
+        });
+        refusal
+    }
+
+    fn of_handler(error: &LockError) -> Self {
         let own = Self::of_own_call(error);
         if !error.is_inner() {
-            if own.invites_a_retry() {
-                note(own.status);
-            }
             return own;
         }
         Self {
@@ -67,6 +96,18 @@ impl Refusal {
             self.name,
             "lock-busy" | "lock-wait-timed-out" | "lock-shutting-down" | "lock-unavailable"
         )
+    }
+
+    /// Whether the step that needed the lock didn't start.
+    fn precedes_a_start(&self) -> bool {
+        match self.name {
+            "lock-interrupted" | "lock-invalid-key" | "lock-other-request" | "lock-no-result" => {
+                true
+            }
+            // A wrong `extend` has this name too, and comes after the start.
+            "lock-misconfigured" => self.detail == Self::MISCONFIGURED.detail,
+            _ => self.invites_a_retry(),
+        }
     }
 
     /// The texts only speak of the step that needed the lock, because a handler may have done other work before it.
@@ -379,6 +420,15 @@ pub(super) mod tests {
     }
 
     #[test]
+    fn a_refusal_precedes_a_start_exactly_if_it_tells_the_client_so() {
+        for (error, _) in every_error() {
+            let refusal = Refusal::of(&error);
+            let says_so = refusal.detail.contains("didn't start");
+            assert_eq!(refusal.precedes_a_start(), says_so, "{error}");
+        }
+    }
+
+    #[test]
     fn an_error_after_work_keeps_its_status_and_never_denies_the_work() {
         let mut changed = 0;
         for (error, status) in every_error() {
@@ -410,6 +460,7 @@ pub(super) mod tests {
         let refusal = Refusal::of(&guard.extend(Duration::ZERO).await.unwrap_err());
         assert_eq!((refusal.status, refusal.name), (500, "lock-misconfigured"));
         assert!(refusal.detail.contains("after it had started"));
+        assert!(!refusal.precedes_a_start());
     }
 
     #[test]

@@ -11,23 +11,29 @@ use crate::call::run_to_end::{Protects, RunsToEnd};
 use crate::manager::{self, LockManager};
 use crate::telemetry::in_current_span;
 
-/// A tower layer and actix-web middleware that lets a function with `once` finish when its client
-/// disconnects. It also gives handlers their manager, as [`WithManager`](super::WithManager) does.
+/// A tower layer and actix-web middleware that gives handlers their manager, and lets a handler
+/// that has acquired a lock finish when its client disconnects.
 ///
 /// The tower layer needs our feature `axum`, but it also works with tonic and with axum before 0.8.
 /// See [Other frameworks](crate::guide::frameworks).
 ///
-/// A client that gives up closes its connection, and the server drops the handler. If the handler
-/// has already charged the bank, nothing is stored, and the client's retry charges again. With this
-/// layer:
+/// A client that gives up closes its connection, and the server drops the handler. That releases
+/// its lock while a write may still be in flight, so the next holder reads the old value. If the
+/// handler has charged a bank, nothing is stored for the client's retry. With this layer:
 ///
 /// | When the client disconnects | The handler |
 /// |---|---|
-/// | no function with `once` has started | is dropped, and its calls leave their queues |
-/// | one has started, however deeply nested, or [`IdempotencyKeys`](super::IdempotencyKeys) has read a request with a key | runs to completion in a new task, so the retry gets the stored result |
+/// | it hasn't acquired a lock yet | is dropped, and its calls leave their queues |
+/// | it has acquired one of any kind, or [`IdempotencyKeys`](super::IdempotencyKeys) has read a request with a key | runs to completion in a new task |
 ///
-/// [`for_every_lock`](Self::for_every_lock) extends this to functions without `once`. Over HTTP/2,
-/// actix-web never drops a handler, so even one that is still waiting runs to completion.
+/// Over HTTP/2, actix-web never drops a handler, so even one that is still waiting runs to
+/// completion.
+///
+/// A timeout outside this layer doesn't end a handler that has started, so **the handler needs
+/// [deadlines of its own](crate::guide::cancellation#a-client-that-disconnects)**: `wait` for its
+/// later locks, `max_hold` for their functions, and a timeout for anything else, such as a long
+/// poll. With `within`, use PostgreSQL's `statement_timeout` and
+/// `idle_in_transaction_session_timeout`.
 ///
 /// **Run your server in [`LockManager::serve`], on this layer's manager.** A server's own graceful
 /// shutdown doesn't wait for a handler without a client, but `serve` does, even if the function
@@ -40,8 +46,8 @@ use crate::telemetry::in_current_span;
 /// manager and its tracing span, but loses the task-local values of outer layers.
 ///
 /// A timeout, `select!` or `try_join` inside the layer still drops the function, so await
-/// concurrent calls with `join!` or `join_all`. The layer doesn't reach into tasks that a handler
-/// spawns: see [`LockManager::run_to_end`] for those.
+/// concurrent calls with `join!` or `join_all`. Neither the manager nor the protection reaches a
+/// streamed body, or a task that a handler spawns: see [`LockManager::run_to_end`] for those.
 #[cfg_attr(feature = "axum", doc = "```")]
 #[cfg_attr(not(feature = "axum"), doc = "```ignore")]
 /// use axum::{Router, extract::Path, routing::post};
@@ -57,7 +63,7 @@ use crate::telemetry::in_current_span;
 /// let locks = LockManager::from_url("memory://")?;
 /// let router: Router = Router::new()
 ///     .route("/boletos/{id}/pay", post(pay))
-///     .layer(RunToEnd::new(locks).for_every_lock());
+///     .layer(RunToEnd::new(locks));
 /// # Ok(()) }
 /// ```
 #[cfg_attr(feature = "actix", doc = "```")]
@@ -68,51 +74,30 @@ use crate::telemetry::in_current_span;
 ///
 /// # fn main() -> Result<(), Box<dyn std::error::Error>> {
 /// let locks = LockManager::from_url("memory://")?;
-/// let app = App::new().wrap(RunToEnd::new(locks).for_every_lock());
+/// let app = App::new().wrap(RunToEnd::new(locks));
 /// # Ok(()) }
 /// ```
 #[derive(Clone, Debug)]
 pub struct RunToEnd {
     locks: LockManager,
-    protects: Protects,
 }
 
 impl RunToEnd {
     /// Uses `locks` for every request.
     #[must_use]
     pub fn new(locks: LockManager) -> Self {
-        Self {
-            locks,
-            protects: Protects::Once,
-        }
+        Self { locks }
     }
 
-    /// Lets a handler finish as soon as it has acquired any lock, with or without `once`. This
-    /// covers plain locks, `transaction`, `within` and guards.
-    ///
-    /// Without it, a disconnect drops the handler and releases its lock while a write may still be
-    /// in flight, in `spawn_blocking` or on a database's connection. The next holder then reads the
-    /// old value, and one update is lost.
-    ///
-    /// A handler that is still waiting for its first lock is dropped when its client disconnects.
-    /// But a timeout outside this layer no longer ends a handler that has started, so it needs
-    /// [deadlines of its own](crate::guide::cancellation#a-client-that-disconnects): `wait` for its
-    /// later locks, `max_hold` for their functions, and a timeout for anything else, such as a long
-    /// poll. With `within`, use PostgreSQL's `statement_timeout` and
-    /// `idle_in_transaction_session_timeout`.
+    #[doc(hidden)]
     #[must_use]
-    pub fn for_every_lock(mut self) -> Self {
-        self.protects = Protects::EveryLock;
+    pub fn for_every_lock(self) -> Self {
         self
     }
 
     fn around<S>(&self, inner: S) -> RunToEndService<S> {
         let locks = self.locks.clone();
-        RunToEndService {
-            inner,
-            locks,
-            protects: self.protects,
-        }
+        RunToEndService { inner, locks }
     }
 }
 
@@ -121,7 +106,6 @@ impl RunToEnd {
 pub struct RunToEndService<S> {
     inner: S,
     locks: LockManager,
-    protects: Protects,
 }
 
 #[cfg(feature = "axum")]
@@ -158,7 +142,7 @@ mod axum {
             let request = RunsToEnd::new(
                 in_current_span(handler),
                 self.locks.watchdog(),
-                self.protects,
+                Protects::Once,
                 |running| match Handle::try_current() {
                     Ok(runtime) => drop(runtime.spawn(explained(running.rest()))),
                     Err(_) => crate::call::run_to_end::spawn(running),
@@ -208,7 +192,7 @@ mod actix {
             let request = RunsToEnd::new(
                 in_current_span(handler),
                 self.locks.watchdog(),
-                self.protects,
+                Protects::Once,
                 |running| {
                     // without a runtime, the worker has ended
                     if Handle::try_current().is_ok() {

@@ -222,7 +222,7 @@ impl Generator {
                 }
                 // The manual says to put it around the outermost call.
                 14..=16 if !in_function && self.has(Feature::RunToEnd) => Action::RunToEnd {
-                    every_lock: self.happens(50),
+                    is_layer: self.happens(50),
                 },
                 17..=19 if self.has(Feature::Concurrency) => {
                     self.pick(&[Action::Join, Action::TryJoin, Action::Select])

@@ -132,7 +132,6 @@ pub(crate) struct Effect {
 #[derive(Debug, Default)]
 pub(crate) struct Handler {
     pub(crate) place: Place,
-    pub(crate) every_lock: bool,
     /// When it was dropped unfinished.
     pub(crate) dropped: At,
 }

@@ -52,9 +52,9 @@ pub(crate) enum Action {
     },
     /// The children use this manager, as a second one in their process.
     Manager(usize),
-    /// `LockManager::run_to_end`, or the layer `RunToEnd` with `for_every_lock`.
+    /// `LockManager::run_to_end`, or the layer `RunToEnd`.
     RunToEnd {
-        every_lock: bool,
+        is_layer: bool,
     },
     Backend {
         fault: Fault,

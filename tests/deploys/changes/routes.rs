@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use axum::body::Body;
 use axum::http::{Request, StatusCode, request::Parts};
 use axum::{Router, response::Redirect, routing::post};
+use lockruntime::OnInterrupted;
 use lockruntime::testing::TestLocks;
 use lockruntime::web::IdempotencyKeys;
 use tower_service::Service;
@@ -27,11 +28,10 @@ impl Site {
 
     fn protect(&self, routes: Router) -> Router {
         let user = |_: &Parts| Some("ana".to_owned());
-        routes.layer(IdempotencyKeys::per_user(
-            self.locks.manager().clone(),
-            DAY,
-            user,
-        ))
+        routes.layer(
+            IdempotencyKeys::per_user(self.locks.manager().clone(), DAY, user)
+                .on_interrupted(OnInterrupted::Run),
+        )
     }
 }
 

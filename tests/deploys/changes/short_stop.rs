@@ -8,8 +8,8 @@ use std::time::{Duration, Instant};
 use axum::body::{Body, Bytes, to_bytes};
 use axum::http::{HeaderMap, Request, StatusCode, request::Parts};
 use axum::{Router, routing::post};
-use lockruntime::LockManager;
 use lockruntime::web::IdempotencyKeys;
+use lockruntime::{LockManager, OnInterrupted};
 use tests::lockctl::{Output, lockctl};
 use tests::postgres::{self, PostgresServer};
 use tests::server::manager_builder;
@@ -40,7 +40,8 @@ impl Instance {
             (StatusCode::CREATED, location, (!number).to_be_bytes())
         };
         let user = |_: &Parts| Some("ana".to_owned());
-        let layer = IdempotencyKeys::per_user(locks.clone(), DAY, user);
+        let layer =
+            IdempotencyKeys::per_user(locks.clone(), DAY, user).on_interrupted(OnInterrupted::Run);
         let app = Router::new().route("/pay", post(pay)).layer(layer);
         Self { locks, app }
     }

@@ -81,13 +81,18 @@ async fn a_future_inside_another_one_lets_both_run_on() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_function_without_once_is_still_dropped() {
-    let (_locks, manager, _) = shop();
+async fn a_function_without_once_finishes_under_its_lock() {
+    let (_locks, manager, shop) = shop();
     let inside = manager.clone();
-    let call =
-        manager.run_to_end(async move { inside.lock("k").run(std::future::pending::<()>()).await });
+    let own = Arc::clone(&shop);
+    let write = async move {
+        pass(SECOND * 3).await;
+        own.note("written");
+    };
+    let call = manager.run_to_end(async move { inside.lock("k").run(write).await });
     assert!(timeout(SECOND, call).await.is_err());
-    assert!(manager.lock("k").try_acquire().await.is_ok());
+    let next = manager.lock("k").run(async { shop.notes() }).await;
+    assert_eq!(next.unwrap(), ["written"]);
 }
 
 #[test]

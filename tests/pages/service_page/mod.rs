@@ -23,8 +23,8 @@ use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
 use examples::{Call, Response};
-use lockruntime::LockManager;
 use lockruntime::web::{IdempotencyKeys, RunToEnd};
+use lockruntime::{LockManager, OnInterrupted};
 use tests::page::Page;
 use tests::server::Port;
 use tests::{Child, RedisServer, timing};
@@ -35,7 +35,7 @@ const HOUR: Duration = Duration::from_secs(3_600);
 /// Serves the recipes in both frameworks. The layers would store any status, and have their own
 /// backend, so that an outage only hits the handlers.
 async fn serve_recipes(locks: &LockManager) -> [SocketAddr; 2] {
-    let layer = RunToEnd::new(locks.clone()).for_every_lock();
+    let layer = RunToEnd::new(locks.clone());
     let user = |_: &axum::http::request::Parts| Some("user".to_owned());
     let router = axum::Router::new()
         .route("/enum", axum::routing::post(on_axum::with_enum))
@@ -43,7 +43,11 @@ async fn serve_recipes(locks: &LockManager) -> [SocketAddr; 2] {
         .route("/struct", axum::routing::post(on_axum::with_struct))
         .route("/wrapper", axum::routing::post(on_axum::with_wrapper))
         .layer(layer.clone())
-        .layer(IdempotencyKeys::per_user(LockManager::memory(), HOUR, user).store_if(|_, _| true));
+        .layer(
+            IdempotencyKeys::per_user(LockManager::memory(), HOUR, user)
+                .on_interrupted(OnInterrupted::Run)
+                .store_if(|_, _| true),
+        );
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let axum_address = listener.local_addr().unwrap();
     tokio::spawn(axum::serve(listener, router).into_future());
@@ -57,7 +61,9 @@ async fn serve_recipes(locks: &LockManager) -> [SocketAddr; 2] {
             .route("/wrapper", actix_web::web::to(on_actix::with_wrapper))
             .wrap(layer.clone())
             .wrap(
-                IdempotencyKeys::per_user(LockManager::memory(), HOUR, user).store_if(|_, _| true),
+                IdempotencyKeys::per_user(LockManager::memory(), HOUR, user)
+                    .on_interrupted(OnInterrupted::Run)
+                    .store_if(|_, _| true),
             )
     });
     let server = server

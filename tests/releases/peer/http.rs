@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use lockruntime::LockManager;
 use lockruntime::web::IdempotencyKeys;
+use lockruntime::{LockManager, OnInterrupted};
 use serde_json::{Value, json};
 
 use crate::once::DAY;
@@ -86,7 +86,8 @@ async fn over_axum(
         }
         response.body(Body::from(body)).expect("a valid response")
     };
-    let keys = IdempotencyKeys::new(manager, DAY, |_: &Parts| "ana".to_owned());
+    let keys = IdempotencyKeys::per_user(manager, DAY, |_: &Parts| Some("ana".to_owned()))
+        .on_interrupted(OnInterrupted::Run);
     let routes = axum::Router::new().fallback(handler).layer(keys);
     // the layer in there sees the path without its prefix
     let mut app = routes.clone().nest("/nest/{id}", routes);
@@ -120,7 +121,8 @@ async fn over_actix(
         }
         response.body(body)
     }
-    let keys = IdempotencyKeys::new(manager, DAY, |_: &HttpRequest| "ana".to_owned());
+    let keys = IdempotencyKeys::per_user(manager, DAY, |_: &HttpRequest| Some("ana".to_owned()))
+        .on_interrupted(OnInterrupted::Run);
     let app = test::init_service(App::new().default_service(web::to(handler)).wrap(keys)).await;
     let mut request = test::TestRequest::post().uri(path).set_payload(content);
     for header in headers {

@@ -98,6 +98,11 @@ pub(crate) fn marked_calls() -> impl Iterator<Item = Arc<OnceCall>> {
     awaiting.chain(makers.into_iter().filter_map(|call| call.upgrade()))
 }
 
+/// The [`marked_calls`] that are a middleware's call of a handler.
+pub(crate) fn marked_layers() -> impl Iterator<Item = Arc<OnceCall>> {
+    marked_calls().filter(|call| call.options.is_middleware)
+}
+
 /// Whether a call that is made now is part of work that has begun. An error if it would be nested too deep.
 pub(crate) fn is_inner(key: &LockKey, mode: Mode) -> Result<bool, LockError> {
     match innermost() {
@@ -127,6 +132,11 @@ pub(crate) fn failed(mut error: LockError) -> LockError {
     // the error of a rollback says itself that the function has run
     if has_begun && !error.is_rolled_back() {
         error.set_inner();
+        if error.is_mistake() {
+            for layer in marked_layers() {
+                layer.effects.handler.note_half_way();
+            }
+        }
     }
     note_error(&error);
     error

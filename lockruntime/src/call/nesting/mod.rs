@@ -49,7 +49,7 @@ use crate::guard::{HeldLock, KeyHold};
 use crate::options::{Mode, Sharing};
 use crate::token::FencingToken;
 use crate::watchdog::Watchdog;
-pub(crate) use callers::{as_part, failed, interrupted, is_inner, marked_calls};
+pub(crate) use callers::{as_part, failed, interrupted, is_inner, marked_calls, marked_layers};
 #[cfg(feature = "transaction")]
 pub(crate) use callers::{note_error, run_within, within_chain};
 #[cfg(feature = "transaction")]

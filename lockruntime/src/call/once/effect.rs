@@ -70,7 +70,10 @@ pub fn start_effect() -> StartedEffect {
     let mut calls = nesting::marked_calls();
     let Some(owner) = calls.find(|call| call.effects.try_start()) else {
         warn_once(Location::caller());
-        return StartedEffect { call: None };
+        return StartedEffect {
+            call: None,
+            layers: Vec::new(),
+        };
     };
     // Unless the owner refuses its retry, a retry of a function around it would repeat the effect.
     if owner.options.on_interrupted == OnInterrupted::Run {
@@ -79,7 +82,14 @@ pub fn start_effect() -> StartedEffect {
             outer.effects.note_inner(&owner);
         }
     }
-    StartedEffect { call: Some(owner) }
+    let layers: Vec<_> = nesting::marked_layers().collect();
+    for layer in &layers {
+        layer.effects.handler.note_effect();
+    }
+    StartedEffect {
+        call: Some(owner),
+        layers,
+    }
 }
 
 /// An effect that may have happened, returned by [`start_effect`].
@@ -88,6 +98,8 @@ pub fn start_effect() -> StartedEffect {
 #[derive(Debug)]
 pub struct StartedEffect {
     call: Option<Arc<OnceCall>>,
+    /// The calls of the `IdempotencyKeys` layers around the effect.
+    layers: Vec<Arc<OnceCall>>,
 }
 
 impl StartedEffect {
@@ -100,7 +112,12 @@ impl StartedEffect {
     /// function has returned, this does nothing.
     pub fn did_not_happen(self) {
         if let Some(call) = self.call {
-            call.effects.take_back();
+            if !call.effects.take_back() {
+                return;
+            }
+            for layer in self.layers {
+                layer.effects.handler.note_taken_back();
+            }
         }
     }
 }

@@ -13,6 +13,7 @@ use actix_web::{Error, HttpMessage, HttpRequest, HttpResponse};
 use futures_util::stream::{self, Stream};
 
 use super::attempt::{Answer, Attempt};
+use super::choice::StatesOnInterrupted;
 use super::completion::{RunToCompletion, rest};
 use super::fingerprint::Fingerprint;
 use super::problem::Problem;
@@ -28,8 +29,9 @@ pub struct IdempotencyMiddleware<S, U> {
     keys: Rc<IdempotencyKeys<U>>,
 }
 
-impl<S, B, U> Transform<S, ServiceRequest> for IdempotencyKeys<U>
+impl<S, B, U, I> Transform<S, ServiceRequest> for IdempotencyKeys<U, I>
 where
+    I: StatesOnInterrupted,
     S: Service<ServiceRequest, Response = ServiceResponse<B>, Error = Error> + 'static,
     B: MessageBody + 'static,
     U: Fn(&HttpRequest) -> String + Clone + 'static,
@@ -41,7 +43,8 @@ where
     type Future = Ready<Result<Self::Transform, Self::InitError>>;
 
     fn new_transform(&self, inner: S) -> Self::Future {
-        let (inner, keys) = (Rc::new(inner), Rc::new(self.clone()));
+        let inner = Rc::new(inner);
+        let keys = Rc::new(self.clone().into_stated());
         ready(Ok(IdempotencyMiddleware { inner, keys }))
     }
 }
@@ -129,8 +132,10 @@ where
         fingerprint,
         accepted,
     };
+    let status_of = |error: &Error| Some(error.as_response_error().status_code().as_u16());
     let spawn = |attempt, locks| drop(actix_web::rt::spawn(rest(attempt, locks)));
-    let answer = RunToCompletion::new(|client| attempt.run(handler, client), spawn).await;
+    let answer =
+        RunToCompletion::new(|client| attempt.run(handler, status_of, client), spawn).await;
     match (answer, request.take()) {
         (Answer::Handled(response), _) => response,
         (Answer::Replayed(replay), request) => {

@@ -8,14 +8,6 @@ use super::problem::Problem;
 use super::{IdempotencyKeys, key};
 use crate::manager::LockManager;
 
-/// What happens to a request whose user has an empty name.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Anonymous {
-    ShareKeys,
-    Refuse,
-    Pass,
-}
-
 /// What a layer leaves in a request's extensions, for the extractor and for inner layers.
 #[derive(Clone, Default)]
 pub(super) struct Admitted {
@@ -44,27 +36,16 @@ impl<U> IdempotencyKeys<U> {
         }
         let key = match header.ok_or(Problem::NoKey).and_then(key::parse) {
             // `user` may panic on a public route, so it is only called if its answer matters.
-            Err(problem) if self.anonymous != Anonymous::Pass => return Err(problem),
+            Err(problem) if !self.allows_anonymous => return Err(problem),
             key => key,
         };
         let user = user(&self.user);
         if user.is_empty() {
-            match self.anonymous {
-                Anonymous::Pass => return Ok(None),
-                Anonymous::ShareKeys => self.warn_once(
-                    "a request with an idempotency key has an empty user name, so all such \
-                     callers can get each other's responses; use `IdempotencyKeys::per_user`, and \
-                     check the order of layers: authentication must run first",
-                ),
-                Anonymous::Refuse => {
-                    self.warn_once(
-                        "refusing requests that have an idempotency key but no user; check the \
-                         order of layers: add authentication after `IdempotencyKeys`, so that it \
-                         runs first. For public routes, call `allow_anonymous`",
-                    );
-                    return Err(Problem::NoUser);
-                }
+            if self.allows_anonymous {
+                return Ok(None);
             }
+            self.warn_of_no_user();
+            return Err(Problem::NoUser);
         }
         let key = admitted.key.insert(key?);
         // both may have any length, and the user's name any content
@@ -82,12 +63,17 @@ impl<U> IdempotencyKeys<U> {
         Ok(Some(lock))
     }
 
-    /// Only once, because any client can cause these warnings.
-    #[cfg_attr(not(feature = "tracing"), expect(unused_variables, reason = "no logs"))]
-    fn warn_once(&self, message: &str) {
+    /// Only once, because any client can cause this warning.
+    fn warn_of_no_user(&self) {
         if !self.has_warned.swap(true, Ordering::Relaxed) {
             #[cfg(feature = "tracing")]
-            crate::telemetry::log_line!(warn, header = &*self.settings.header, "{message}");
+            crate::telemetry::log_line!(
+                warn,
+                header = &*self.settings.header,
+                "refusing requests that have an idempotency key but no user; check the order of \
+                 layers: add authentication after `IdempotencyKeys`, so that it runs first. For \
+                 public routes, call `allow_anonymous`"
+            );
         }
     }
 }

@@ -11,9 +11,9 @@ use tokio::runtime::Handle;
 use tokio::sync::oneshot;
 
 use super::fingerprint::Fingerprint;
-use super::{Settings, unstarted};
+use super::{Settings, verdict};
 use crate::backoff::Backoff;
-use crate::call::once::Responded;
+use crate::call::once::{Responded, Storable, Written};
 use crate::clock;
 use crate::error::LockError;
 use crate::key::LockKey;
@@ -45,6 +45,8 @@ pub(super) enum Answer<R, E> {
 
 /// What is stored for a key.
 #[derive(Serialize, Deserialize)]
+// This derives methods instead of the traits, so that the entry can implement `Storable` itself.
+#[serde(remote = "Self")]
 struct Entry {
     /// `None` if the handler has finished, but its response couldn't be recorded.
     #[serde(flatten)]
@@ -57,10 +59,34 @@ struct Entry {
     path: Option<String>,
 }
 
+impl Entry {
+    fn to_json(&self) -> serde_json::Result<Vec<u8>> {
+        let mut json = Vec::new();
+        Self::serialize(self, &mut serde_json::Serializer::new(&mut json))?;
+        Ok(json)
+    }
+}
+
+/// Unlike a user's value, an entry needn't be read back before it is stored.
+#[diagnostic::do_not_recommend]
+impl Storable for Entry {
+    fn write(&self) -> Written {
+        Some(self.to_json())
+    }
+
+    fn read(json: &[u8]) -> serde_json::Result<Self> {
+        let mut deserializer = serde_json::Deserializer::from_slice(json);
+        let entry = Self::deserialize(&mut deserializer)?;
+        deserializer.end()?;
+        Ok(entry)
+    }
+}
+
 impl Attempt {
     pub(super) async fn run<R: Recordable, E>(
         self,
         handler: impl Future<Output = Result<R, E>>,
+        status_of: fn(&E) -> Option<u16>,
         client: oneshot::Sender<Answer<R, E>>,
     ) {
         let mut client = Some(client);
@@ -80,16 +106,13 @@ impl Attempt {
                      work; protect its writes with `within`, or set `OnInterrupted::Refuse`"
                 );
             }
-            let (response, is_refusal) = unstarted::watch(handler).await.map_err(Err)?;
-            if is_refusal || !response.is_final_by(&*self.settings.store_if.0) {
-                return Err(Ok(response));
-            }
+            let response = verdict::run_handler(handler, status_of, &self.settings).await?;
             let mut entry = Entry {
                 response: None,
                 form: self.fingerprint.form.clone(),
                 path: Some(self.fingerprint.path.clone()),
             };
-            let responded = Responded::new(serde_json::to_vec(&entry).ok());
+            let responded = Responded::new(entry.to_json().ok());
             let (response, started) = record(response, self.settings.largest_response);
             first = Some(response);
             let recording = recording.insert(started);

@@ -1,10 +1,12 @@
 //! The layer for axum.
 
+use std::any::Any;
 use std::future::ready;
 use std::pin::Pin;
 use std::task::{Context, Poll};
 
 use axum::extract::OriginalUri;
+use axum_core::BoxError;
 use axum_core::body::Body;
 use axum_core::extract::Request;
 use axum_core::response::{IntoResponse, Response};
@@ -15,11 +17,14 @@ use tower_layer::Layer;
 use tower_service::Service;
 
 use super::attempt::{Answer, Attempt};
+use super::choice::StatesOnInterrupted;
 use super::completion::{RunToCompletion, rest};
 use super::fingerprint::Fingerprint;
 use super::request::read_body;
 use super::{IdempotencyKeys, Settings};
 use crate::call::nesting;
+use crate::error::LockError;
+use crate::web::refusal::Refusal;
 use crate::web::response::Accepted;
 
 /// A service that replays the response to a retry; see [`IdempotencyKeys`].
@@ -29,11 +34,11 @@ pub struct IdempotencyService<S, U> {
     keys: IdempotencyKeys<U>,
 }
 
-impl<S, U: Clone> Layer<S> for IdempotencyKeys<U> {
+impl<S, U: Clone, I: StatesOnInterrupted> Layer<S> for IdempotencyKeys<U, I> {
     type Service = IdempotencyService<S, U>;
 
     fn layer(&self, inner: S) -> Self::Service {
-        let keys = self.clone();
+        let keys = self.clone().into_stated();
         IdempotencyService { inner, keys }
     }
 }
@@ -74,6 +79,16 @@ where
     }
 }
 
+/// The status of an inner service's error, if that is a `LockError`.
+fn status_of<E: 'static>(error: &E) -> Option<u16> {
+    let error: &dyn Any = error;
+    let error: &LockError = match error.downcast_ref::<BoxError>() {
+        Some(boxed) => boxed.downcast_ref()?,
+        None => error.downcast_ref()?,
+    };
+    Some(Refusal::of(error).status)
+}
+
 async fn run_once<S>(
     settings: Settings,
     key: String,
@@ -81,7 +96,7 @@ async fn run_once<S>(
     request: Request,
 ) -> Result<Response, S::Error>
 where
-    S: Service<Request, Response = Response, Future: Send, Error: Send> + Send + 'static,
+    S: Service<Request, Response = Response, Future: Send, Error: Send + 'static> + Send + 'static,
 {
     let (mut parts, body) = request.into_parts();
     let content = match read_body(body.into_data_stream(), settings.largest_request).await {
@@ -117,7 +132,7 @@ where
     };
     #[expect(clippy::disallowed_methods, reason = "the rest has its manager")]
     let spawn = |attempt, locks| drop(tokio::spawn(rest(attempt, locks)));
-    match RunToCompletion::new(|client| attempt.run(handler, client), spawn).await {
+    match RunToCompletion::new(|client| attempt.run(handler, status_of, client), spawn).await {
         Answer::Handled(response) => response,
         Answer::Replayed(replay) => Ok(replay.into()),
         Answer::Failed(error) => Ok(error.into_response()),

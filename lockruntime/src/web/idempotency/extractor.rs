@@ -10,17 +10,16 @@ use super::{HEADER, key};
 
 /// Extracts the `Idempotency-Key` header, in axum and actix-web.
 ///
-/// A key consists of printable ASCII characters and spaces. The quotes of the IETF draft are
-/// optional, so `"8e03"` and `8e03` are the same key. If the header is missing, empty or invalid,
-/// the client gets a 400 that says what is wrong. Under [`IdempotencyKeys`](super::IdempotencyKeys),
+/// Any value that isn't empty is a key. The quotes of the IETF draft are optional, so `"8e03"` and
+/// `8e03` are the same key. If the header is missing or empty, the client gets a 400 that says what
+/// is wrong. Under [`IdempotencyKeys`](super::IdempotencyKeys),
 /// you get the layer's key, whichever [header](super::IdempotencyKeys::header) it reads.
 ///
 /// Clients choose their keys, so **always put the authenticated user into the lock's key too**.
 /// Otherwise one user can get another's result. If user ids repeat across tenants, add
 /// [the tenant](crate::guide::choosing#the-key) as well.
 ///
-/// For an optional header, use [`OptionalIdempotencyKey`]. **Don't use `Option<IdempotencyKey>` in
-/// actix-web**: it turns an invalid key into `None`, so each retry of that request runs again.
+/// For an optional header, use [`OptionalIdempotencyKey`].
 ///
 /// # Examples
 ///
@@ -91,8 +90,7 @@ impl FromStr for IdempotencyKey {
     }
 }
 
-/// Extracts an [`IdempotencyKey`] if the request has the header. An empty or invalid key is still a
-/// 400.
+/// Extracts an [`IdempotencyKey`] if the request has the header. An empty key is still a 400.
 ///
 /// Use it with `when`, so that a request without a key runs without a lock. If you forget `when`,
 /// such a request fails with [`InvalidKey`](crate::LockError::InvalidKey), because a missing key

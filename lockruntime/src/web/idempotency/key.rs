@@ -3,17 +3,17 @@
 use super::problem::Problem;
 
 /// The key in a header's value. The draft wants a string of RFC 8941, which has quotes. Many clients send none.
+///
+/// Any other value is a key too. actix-web's `Option<IdempotencyKey>` would turn its rejection into
+/// `None`, so each retry would run again.
 pub(super) fn parse(header: &[u8]) -> Result<String, Problem> {
     let header = header.trim_ascii();
-    if let Some(at) = header.iter().position(|byte| !(b' '..=b'~').contains(byte)) {
-        let rest = header.get(at..).unwrap_or_default();
-        return Err(Problem::Character(describe_first(rest), at + 1));
-    }
-    let text = String::from_utf8_lossy(header);
-    let key = match text.strip_prefix('"') {
-        Some(quoted) => unquote(quoted).ok_or(Problem::Quotes)?,
-        None => text.into_owned(),
+    let text = match str::from_utf8(header) {
+        Ok(text) => text.to_owned(),
+        // This is Latin-1. A lossy conversion would give different headers the same key.
+        Err(_) => header.iter().copied().map(char::from).collect(),
     };
+    let key = text.strip_prefix('"').and_then(unquote).unwrap_or(text);
     if key.is_empty() {
         return Err(Problem::EmptyKey);
     }
@@ -33,10 +33,22 @@ fn unquote(quoted: &str) -> Option<String> {
     }
 }
 
-fn describe_first(bytes: &[u8]) -> String {
-    let text = bytes.utf8_chunks().next().map_or("", |chunk| chunk.valid());
-    match (text.chars().next(), bytes.first()) {
-        (Some(first), _) => format!("the character {first:?} (U+{:04X})", u32::from(first)),
-        (None, first) => format!("the byte 0x{:02X}", first.unwrap_or(&0)),
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn any_value_that_is_not_empty_is_a_key_of_its_own() {
+        for (header, key) in [
+            (&b" 8e03 "[..], "8e03"),
+            (br#""a\"b";x=1"#, "a\"b"),
+            (b"\"8e03", "\"8e03"),
+            (b"a\tb", "a\tb"),
+            ("\"cobrança\"".as_bytes(), "cobrança"),
+            (b"\xe7", "ç"),
+            (b"\xe8", "è"),
+        ] {
+            assert_eq!(parse(header).unwrap(), key);
+        }
     }
 }

@@ -6,13 +6,14 @@ mod admission;
 mod attempt;
 #[cfg(feature = "axum")]
 mod axum;
+mod choice;
 mod completion;
 mod extractor;
 mod fingerprint;
 mod key;
 mod problem;
 mod request;
-pub(super) mod unstarted;
+mod verdict;
 
 #[cfg(feature = "actix")]
 pub use actix::IdempotencyMiddleware;
@@ -22,11 +23,12 @@ pub use extractor::{IdempotencyKey, OptionalIdempotencyKey};
 pub use problem::IdempotencyKeyRejection;
 
 use std::fmt;
+use std::marker::PhantomData;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
-use self::admission::Anonymous;
+use self::choice::Unstated;
 use super::response::LARGEST_BODY;
 use crate::manager::LockManager;
 use crate::options::OnInterrupted;
@@ -53,7 +55,7 @@ const LARGEST_RESPONSE_LIMIT: usize = 4 * 1_024 * 1_024;
 /// | the same key with a different body, method, path or query | 422 |
 /// | with a key, and a body above [`largest_request`](Self::largest_request) | 413 |
 /// | without a key | from the handler, or 400 if you have called [`required`](Self::required) |
-/// | with an invalid [key](IdempotencyKey) | 400, which says what is wrong |
+/// | with an empty [key](IdempotencyKey) | 400 |
 /// | with a key, but no user | 403; see [`per_user`](Self::per_user) |
 /// | a method other than `POST` or `PATCH`, unless you set [`methods`](Self::methods) | from the handler, whatever its key |
 ///
@@ -70,11 +72,11 @@ const LARGEST_RESPONSE_LIMIT: usize = 4 * 1_024 * 1_024;
 ///
 /// | Task | Methods |
 /// |---|---|
-/// | Create the layer | [`per_user`], [`new`] |
+/// | Create the layer | [`per_user`], and then [`on_interrupted`] |
 /// | Choose which requests it covers | [`methods`], [`header`], [`required`], [`allow_anonymous`] |
 /// | Choose which responses it stores | [`store_if`] |
 /// | Let duplicates wait | [`wait`] |
-/// | Recover from a crash | [`lease`], [`on_interrupted`] |
+/// | Recover sooner from a crash | [`lease`] |
 /// | Limit body sizes | [`largest_request`], [`largest_response`] |
 ///
 /// [`allow_anonymous`]: Self::allow_anonymous
@@ -83,7 +85,6 @@ const LARGEST_RESPONSE_LIMIT: usize = 4 * 1_024 * 1_024;
 /// [`largest_response`]: Self::largest_response
 /// [`lease`]: Self::lease
 /// [`methods`]: Self::methods
-/// [`new`]: Self::new
 /// [`on_interrupted`]: Self::on_interrupted
 /// [`per_user`]: Self::per_user
 /// [`required`]: Self::required
@@ -105,37 +106,47 @@ const LARGEST_RESPONSE_LIMIT: usize = 4 * 1_024 * 1_024;
 ///
 /// The layer can't see a handler's progress. So during a shutdown, a handler that waits for a lock
 /// keeps waiting, and counts as interrupted if the time runs out. If a handler returns a lock
-/// error, such as a 409, its retry by default runs from the beginning, so acquire locks before you
+/// error, such as a 409, its retry runs from the beginning, so acquire locks before you
 /// do any work.
 ///
 /// # When a handler is interrupted
 ///
 /// A crash, a panic, a lost lock or a shutdown deadline can interrupt a handler, which leaves a
-/// mark on its key. When the client retries, the layer logs a warning and the handler runs again.
-/// It can call [`HeldLock::was_interrupted`](crate::HeldLock::was_interrupted) to find out whether
-/// it must check for earlier work. A lookup that finds nothing is no proof, so return an error
-/// then, instead of charging. The handler gets the key's lock in one of two ways:
+/// mark on its key. So does a response that isn't stored, if the handler has called
+/// [`start_effect`](crate::start_effect). You choose what a retry then does, with
+/// [`on_interrupted`](Self::on_interrupted).
+///
+/// With [`OnInterrupted::Refuse`], the retry gets status 409 with the type `lock-interrupted` and
+/// without `Retry-After`, until the TTL expires or you run `lockctl resolve`. A 5xx, a 408 or an
+/// `Err` of inner middleware also leaves a mark, because the handler may have charged first. It
+/// leaves none in these cases:
+///
+/// * [`store_if`](Self::store_if) stores the response.
+/// * The handler has started effects, and has [taken them all back](crate::StartedEffect).
+/// * The response is that of a [`LockError`](crate::LockError) whose function didn't start, and
+///   wasn't nested in another. The layer can't recognize one that you map to a status yourself.
+///
+/// This layer's keys are hashes, so give a charge
+/// [its own key](crate::guide::idempotency#the-layer), by which you can look it up. Then choose
+/// `Run`, or this layer still answers 409 after the payment is settled. In a running service,
+/// switch in a later deploy, after the last old instance has exited and you have resolved the marks
+/// that old instances left, because only `Refuse` stops their retries.
+///
+/// With [`OnInterrupted::Run`], the layer logs a warning and the handler runs again. It can call
+/// [`HeldLock::was_interrupted`](crate::HeldLock::was_interrupted) to find out whether it must
+/// check for earlier work. A lookup that finds nothing is no proof, so return an error then,
+/// instead of charging. Catch panics outside this layer, because inside it a panic becomes a 500,
+/// which leaves no mark with `Run`. The handler gets the key's lock in one of two ways:
 ///
 /// * From the request's extensions: `Option<Extension<HeldLock>>` in axum,
 ///   `Option<ReqData<HeldLock>>` in actix-web. It is `None` for a request without a key.
 /// * From [`current`](crate::current), unless the handler has a lock of its own.
 ///
-/// A response that isn't stored, such as a 504 after your bank timed out, only leaves a mark if the
-/// handler has called [`start_effect`](crate::start_effect). **Catch panics outside this layer**,
-/// because inside it a panic becomes such a response.
-///
-/// If the handler can't check, set [`on_interrupted`](Self::on_interrupted) to
-/// [`OnInterrupted::Refuse`]. The retry then gets status 409 with the type `lock-interrupted` and
-/// without `Retry-After`, until the TTL expires or you run `lockctl resolve`. This layer's keys are
-/// hashes, so give a charge [its own key](crate::guide::idempotency#the-layer), by which you can
-/// look it up. Then drop `Refuse`, or this layer still answers 409 after the payment is settled.
-/// Do that in a later deploy, after the last old instance has exited and you have resolved the
-/// marks that old instances left, because only `Refuse` stops their retries.
-///
 /// # Responses that let the handler run again
 ///
 /// These responses ask the client to retry, so they aren't stored unless you set
-/// [`store_if`](Self::store_if). All others are, including 400, 403 and 404.
+/// [`store_if`](Self::store_if). All others are, including 400, 403 and 404. With `Refuse`, a 5xx or
+/// a 408 usually [leaves a mark](Self#when-a-handler-is-interrupted) instead.
 ///
 /// | The client should try | Response |
 /// |---|---|
@@ -168,8 +179,8 @@ const LARGEST_RESPONSE_LIMIT: usize = 4 * 1_024 * 1_024;
 /// use std::time::Duration;
 ///
 /// use axum::{Router, http::request::Parts, routing::post};
-/// use lockruntime::LockManager;
 /// use lockruntime::web::IdempotencyKeys;
+/// use lockruntime::{LockManager, OnInterrupted};
 ///
 /// #[derive(Clone)]
 /// struct User(String);
@@ -184,7 +195,7 @@ const LARGEST_RESPONSE_LIMIT: usize = 4 * 1_024 * 1_024;
 /// let day = Duration::from_secs(24 * 60 * 60);
 /// let app: Router = Router::new()
 ///     .route("/payments", post(async || "paid"))
-///     .layer(IdempotencyKeys::per_user(locks, day, user));
+///     .layer(IdempotencyKeys::per_user(locks, day, user).on_interrupted(OnInterrupted::Refuse));
 /// # Ok(()) }
 /// ```
 #[cfg_attr(feature = "actix", doc = "```")]
@@ -192,8 +203,8 @@ const LARGEST_RESPONSE_LIMIT: usize = 4 * 1_024 * 1_024;
 /// use std::time::Duration;
 ///
 /// use actix_web::{App, HttpMessage, HttpRequest, web};
-/// use lockruntime::LockManager;
 /// use lockruntime::web::IdempotencyKeys;
+/// use lockruntime::{LockManager, OnInterrupted};
 ///
 /// struct User(String);
 ///
@@ -207,17 +218,18 @@ const LARGEST_RESPONSE_LIMIT: usize = 4 * 1_024 * 1_024;
 /// let day = Duration::from_secs(24 * 60 * 60);
 /// let app = App::new()
 ///     .route("/payments", web::post().to(async || "paid"))
-///     .wrap(IdempotencyKeys::per_user(locks, day, user));
+///     .wrap(IdempotencyKeys::per_user(locks, day, user).on_interrupted(OnInterrupted::Refuse));
 /// # Ok(()) }
 /// ```
 #[derive(Clone, Debug)]
-pub struct IdempotencyKeys<U> {
+pub struct IdempotencyKeys<U, I = OnInterrupted> {
     settings: Settings,
     user: U,
     required: bool,
     methods: Arc<[&'static str]>,
-    anonymous: Anonymous,
+    allows_anonymous: bool,
     has_warned: Arc<AtomicBool>,
+    choice: PhantomData<I>,
 }
 
 /// What a request with a key needs.
@@ -244,7 +256,8 @@ impl fmt::Debug for StoreIf {
 }
 
 impl IdempotencyKeys<()> {
-    /// Stores each user's responses in the backend of `locks`, with the TTL `keep`.
+    /// Stores each user's responses in the backend of `locks`, with the TTL `keep`. The result
+    /// becomes a layer when you call [`on_interrupted`](Self::on_interrupted).
     ///
     /// `user` takes the request, as `&Parts` in axum and `&HttpRequest` in actix-web, and returns
     /// the user whom your authentication has verified. That name keeps users from getting each
@@ -263,23 +276,14 @@ impl IdempotencyKeys<()> {
         locks: LockManager,
         keep: Duration,
         user: impl Fn(&R) -> Option<String> + Clone,
-    ) -> IdempotencyKeys<impl Fn(&R) -> String + Clone> {
+    ) -> IdempotencyKeys<impl Fn(&R) -> String + Clone, Unstated> {
         let user = move |request: &R| user(request).unwrap_or_default();
-        IdempotencyKeys {
-            anonymous: Anonymous::Refuse,
-            ..IdempotencyKeys::new(locks, keep, user)
-        }
+        IdempotencyKeys::with_defaults(locks, keep, user)
     }
 }
 
-impl<U> IdempotencyKeys<U> {
-    /// Like [`per_user`](Self::per_user), with a `user` that returns a `String`.
-    ///
-    /// Prefer `per_user`, which fails closed. Here an empty name only logs one warning, and **all
-    /// callers with that name can get each other's responses**. Both constructors use the same
-    /// keys, so you can switch in a live service.
-    #[must_use]
-    pub fn new(locks: LockManager, keep: Duration, user: U) -> Self {
+impl<U> IdempotencyKeys<U, Unstated> {
+    fn with_defaults(locks: LockManager, keep: Duration, user: U) -> Self {
         let settings = Settings {
             locks,
             keep,
@@ -287,7 +291,7 @@ impl<U> IdempotencyKeys<U> {
             store_if: StoreIf(Arc::new(|_, by_default| by_default)),
             wait: Duration::ZERO,
             lease: None,
-            on_interrupted: OnInterrupted::Run,
+            on_interrupted: OnInterrupted::Refuse,
             largest_request: 1_024 * 1_024,
             largest_response: LARGEST_BODY,
         };
@@ -296,8 +300,34 @@ impl<U> IdempotencyKeys<U> {
             user,
             required: false,
             methods: ["POST", "PATCH"].into(),
-            anonymous: Anonymous::ShareKeys,
+            allows_anonymous: false,
             has_warned: Arc::default(),
+            choice: PhantomData,
+        }
+    }
+}
+
+impl<U, I> IdempotencyKeys<U, I> {
+    /// Sets what a request does if an earlier handler for its key
+    /// [was interrupted](Self#when-a-handler-is-interrupted). The layer doesn't compile without it.
+    ///
+    /// Choose [`OnInterrupted::Refuse`] if your handlers must never run twice, and
+    /// [`OnInterrupted::Run`] if they are safe to repeat.
+    #[must_use]
+    pub fn on_interrupted(mut self, on_interrupted: OnInterrupted) -> IdempotencyKeys<U> {
+        self.settings.on_interrupted = on_interrupted;
+        self.into_stated()
+    }
+
+    fn into_stated(self) -> IdempotencyKeys<U> {
+        IdempotencyKeys {
+            settings: self.settings,
+            user: self.user,
+            required: self.required,
+            methods: self.methods,
+            allows_anonymous: self.allows_anonymous,
+            has_warned: self.has_warned,
+            choice: PhantomData,
         }
     }
 
@@ -315,7 +345,7 @@ impl<U> IdempotencyKeys<U> {
     /// protected. So test that a signed-in user's retry gets a replay.
     #[must_use]
     pub fn allow_anonymous(mut self) -> Self {
-        self.anonymous = Anonymous::Pass;
+        self.allows_anonymous = true;
         self
     }
 
@@ -369,12 +399,12 @@ impl<U> IdempotencyKeys<U> {
 
     /// Chooses which responses are stored. `rule` gets the status, and whether the layer would
     /// store the response [by default](Self#responses-that-let-the-handler-run-again). After a
-    /// response that isn't stored, a retry runs the handler again, unless it is refused because the
-    /// handler had [started an effect](crate::start_effect).
+    /// response that isn't stored, a retry runs the handler again, unless it is
+    /// [refused](Self#when-a-handler-is-interrupted).
     ///
     /// ```
     /// # fn rules(keys: lockruntime::web::IdempotencyKeys<()>) {
-    /// // A handler may answer 502 after it has charged.
+    /// // A retry gets the first failure, too.
     /// let keys = keys.store_if(|status, by_default| by_default || status >= 500);
     /// // Or: the service answers temporary errors with 400.
     /// let keys = keys.store_if(|status, by_default| by_default && status != 400);
@@ -400,9 +430,6 @@ impl<U> IdempotencyKeys<U> {
     /// nested lock, or under [`RunToEnd`](super::RunToEnd), from any lock after a function with
     /// `once`. **If the charge protects itself, keep the default rule**, because a stored 409 or
     /// 503 keeps retries from finishing the work: the customer is charged, and nothing is booked.
-    ///
-    /// The [`lock-not-released`](super#problem-types) response of a failed `release` follows your
-    /// rule too. The default rule stores no 5xx, so a retry then runs the handler again.
     ///
     /// # Panics
     ///
@@ -440,18 +467,6 @@ impl<U> IdempotencyKeys<U> {
     #[must_use]
     pub fn lease(mut self, lease: Duration) -> Self {
         self.settings.lease = Some(lease);
-        self
-    }
-
-    /// Sets what a request does if an earlier handler for its key
-    /// [was interrupted](Self#when-a-handler-is-interrupted). By default the handler runs again.
-    ///
-    /// **Call [`start_effect`](crate::start_effect) before your handler charges.** Otherwise a
-    /// response that isn't stored, such as a 502 or the 503 of a later lock, lets the retry run
-    /// again, even with [`OnInterrupted::Refuse`].
-    #[must_use]
-    pub fn on_interrupted(mut self, on_interrupted: OnInterrupted) -> Self {
-        self.settings.on_interrupted = on_interrupted;
         self
     }
 
@@ -494,9 +509,17 @@ mod tests {
     use super::problem::Problem;
     use super::*;
 
+    type Keys = IdempotencyKeys<()>;
+
+    fn keys() -> Keys {
+        let keys =
+            IdempotencyKeys::with_defaults(LockManager::memory(), Duration::from_secs(1), ());
+        keys.on_interrupted(OnInterrupted::Run)
+    }
+
     #[test]
     fn only_a_post_or_patch_needs_a_key_and_only_if_it_is_required() {
-        let keys = IdempotencyKeys::new(LockManager::memory(), Duration::from_secs(1), ());
+        let keys = keys();
         let read = |keys: &IdempotencyKeys<()>, method, header| {
             keys.admit(
                 method,
@@ -515,7 +538,7 @@ mod tests {
 
     #[test]
     fn the_extractor_is_left_the_header_that_the_request_has() {
-        let keys = IdempotencyKeys::new(LockManager::memory(), Duration::from_secs(1), ());
+        let keys = keys();
         for sent in ["Outer", "Inner"] {
             let mut admitted = Admitted::default();
             for name in ["Outer", "Inner"] {
@@ -531,9 +554,7 @@ mod tests {
 
     #[test]
     fn a_bad_setting_is_refused_at_the_start() {
-        type Keys = IdempotencyKeys<()>;
         let refuses = |set: fn(Keys) -> Keys, words: &str| {
-            let keys = || Keys::new(LockManager::memory(), Duration::from_secs(1), ());
             let panic = std::panic::catch_unwind(|| set(keys())).unwrap_err();
             let formatted = panic.downcast_ref().map(String::as_str);
             let message = formatted.or(panic.downcast_ref().copied()).unwrap();
@@ -554,7 +575,6 @@ mod tests {
     #[test]
     #[should_panic(expected = "must be at most 4194304")]
     fn a_limit_that_the_storage_cannot_serve_is_refused_at_the_start() {
-        let keys = IdempotencyKeys::new(LockManager::memory(), Duration::from_secs(1), ());
-        drop(keys.largest_response(usize::MAX));
+        drop(keys().largest_response(usize::MAX));
     }
 }

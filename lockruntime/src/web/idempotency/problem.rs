@@ -2,17 +2,13 @@
 
 use std::fmt;
 
-use crate::web::refusal::{self, PROBLEM_JSON};
+use crate::web::refusal::{self, Noted, PROBLEM_JSON};
 use crate::web::response::{Head, Headers, Replay};
 
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Problem {
     NoKey,
     EmptyKey,
-    /// The key has the character with this description, at this position from 1.
-    Character(String, usize),
-    /// The key begins with a quote, and what follows is no string.
-    Quotes,
     NoUser,
     /// The body has more than this many bytes.
     TooLarge(usize),
@@ -29,7 +25,7 @@ impl Problem {
     }
 }
 
-/// The error for a missing or invalid [`IdempotencyKey`](super::IdempotencyKey). As a response, it
+/// The error for a missing or empty [`IdempotencyKey`](super::IdempotencyKey). As a response, it
 /// is a 400 in `application/problem+json`. Its message is safe to show to the client.
 #[derive(Debug)]
 pub struct IdempotencyKeyRejection {
@@ -41,14 +37,12 @@ impl IdempotencyKeyRejection {
     pub(super) fn respond<R: From<Replay>>(&self) -> R {
         // Clients depend on the name, so it must not change.
         let (status, name, title) = match self.problem {
-            Problem::NoKey | Problem::EmptyKey | Problem::Character(..) | Problem::Quotes => {
-                (400, "idempotency-key", self.header.as_str())
-            }
+            Problem::NoKey | Problem::EmptyKey => (400, "idempotency-key", self.header.as_str()),
             Problem::NoUser => (403, "idempotency-no-user", "No user"),
             Problem::TooLarge(_) => (413, "idempotency-too-large", "Too large"),
             Problem::EndedEarly => (400, "idempotency-incomplete", "Incomplete request"),
         };
-        refusal::note(status);
+        refusal::note(Noted::retry(status));
         let content = serde_json::json!({
             "type": format!("urn:problem-type:{name}"),
             "title": title,
@@ -64,19 +58,24 @@ impl fmt::Display for IdempotencyKeyRejection {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let header = &self.header;
         f.write_str(&match &self.problem {
-            Problem::NoKey => format!("The {header} header is required. Send a unique value such \
-                as a UUID, and reuse it when you retry."),
-            Problem::EmptyKey => format!("The {header} header is empty. Send a unique value such as a UUID."),
-            Problem::Character(character, position) => format!(
-                "The {header} header contains {character} at position {position}. Use only \
-                 printable ASCII characters, for example a UUID."
+            Problem::NoKey => format!(
+                "The {header} header is required. Send a unique value such \
+                as a UUID, and reuse it when you retry."
             ),
-            Problem::Quotes => format!(r#"The {header} header starts with a quote ("), so it must end with one. Inside the quotes, escape a quote as \" and a backslash as \\."#),
-            Problem::NoUser => format!("The {header} header requires an authenticated user, but \
-                this request has none."),
-            Problem::TooLarge(limit) => format!("The body of a request with the {header} header \
-                must not exceed {limit} bytes."),
-            Problem::EndedEarly => "The request body couldn't be read completely. Send the request again.".to_owned(),
+            Problem::EmptyKey => {
+                format!("The {header} header is empty. Send a unique value such as a UUID.")
+            }
+            Problem::NoUser => format!(
+                "The {header} header requires an authenticated user, but \
+                this request has none."
+            ),
+            Problem::TooLarge(limit) => format!(
+                "The body of a request with the {header} header \
+                must not exceed {limit} bytes."
+            ),
+            Problem::EndedEarly => {
+                "The request body couldn't be read completely. Send the request again.".to_owned()
+            }
         })
     }
 }

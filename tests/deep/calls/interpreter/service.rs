@@ -15,13 +15,12 @@ impl World {
     pub(super) async fn run_handler(
         self: &Arc<Self>,
         steps: Vec<Step>,
-        every_lock: bool,
+        is_layer: bool,
         place: Place,
     ) -> Done {
         let index = note(|history, _| {
             history.handlers.push(Handler {
                 place,
-                every_lock,
                 dropped: NEVER,
             });
             history.handlers.len() - 1
@@ -43,8 +42,8 @@ impl World {
             done
         };
         let locks = self.manager(place);
-        if every_lock {
-            let layer = RunToEnd::new(locks.clone()).for_every_lock();
+        if is_layer {
+            let layer = RunToEnd::new(locks.clone());
             let response: Work = layer
                 .layer(service_fn(std::convert::identity))
                 .call(handler);

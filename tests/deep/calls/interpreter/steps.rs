@@ -64,9 +64,7 @@ impl World {
             Action::Manager(manager) => {
                 self.run_steps(children, Place { manager, ..place }).await?
             }
-            Action::RunToEnd { every_lock } => {
-                self.run_handler(children, every_lock, place).await?
-            }
+            Action::RunToEnd { is_layer } => self.run_handler(children, is_layer, place).await?,
             Action::Backend { fault, lasts } => self.start_outage(place.manager, fault, lasts),
             Action::Forget(key) => {
                 note(|history, now| history.forgotten.push((key, now)));

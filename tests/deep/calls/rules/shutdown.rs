@@ -32,9 +32,7 @@ pub(super) fn check(history: &History, verdict: &mut Verdict) {
         .as_ref()
         .map_or(NEVER.ms, Shutdown::cancels_from);
     for call in history.runs() {
-        if let Some(index) = call.place.handler
-            && (call.has_once() || history.handlers[index].every_lock)
-        {
+        if let Some(index) = call.place.handler {
             verdict.require(
                 RUNS_TO_END,
                 call,
@@ -109,7 +107,7 @@ fn check_admission(history: &History, verdict: &mut Verdict, shutdown: &Shutdown
     if let Some(index) = call.place.handler {
         let handler = &history.handlers[index];
         let starts_handler = |first: &Call| {
-            let is_protected = first.has_once() || (handler.every_lock && shutdown.has_server);
+            let is_protected = first.has_once() || shutdown.has_server;
             is_protected
                 && first.place.handler == Some(index)
                 && first.started < call.called
@@ -129,12 +127,10 @@ impl History {
             .is_some_and(|outer| outer.runs_at(at))
     }
 
-    /// With `for_every_lock`, "a handler that has acquired a lock" has started, and a call that a
+    /// "A handler that has acquired a lock" has started, and a call that a
     /// mark refuses has acquired one.
     fn may_start_handler(&self, call: &Call) -> bool {
-        let mut handlers = self.handlers_around(call);
-        let any_lock_counts = handlers.any(|index| self.handlers[index].every_lock);
-        call.has_run() || (any_lock_counts && call.failed_with(Error::Interrupted))
+        call.has_run() || call.failed_with(Error::Interrupted)
     }
 
     fn handlers_around(&self, call: &Call) -> impl Iterator<Item = usize> {

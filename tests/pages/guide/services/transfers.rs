@@ -10,7 +10,7 @@ use axum::http::request::Parts;
 use axum::routing::post;
 use futures_util::{Stream, StreamExt, stream};
 use lockruntime::web::IdempotencyKeys;
-use lockruntime::{LockError, LockManager, distributed_lock};
+use lockruntime::{LockError, LockManager, OnInterrupted, distributed_lock};
 use sqlx::{PgConnection, PgPool};
 
 use crate::steps::{perform, record, seconds, wait_while_set};
@@ -24,7 +24,9 @@ static POOL: LazyLock<PgPool> =
 
 pub(crate) fn for_axum(locks: &LockManager) -> axum::Router {
     let user = |_: &Parts| Some("user".to_owned());
-    let keys = IdempotencyKeys::per_user(locks.clone(), DAY, user).wait(seconds(5));
+    let keys = IdempotencyKeys::per_user(locks.clone(), DAY, user)
+        .on_interrupted(OnInterrupted::Run)
+        .wait(seconds(5));
     let locks = locks.clone();
     let endless = async || axum::body::Body::from_stream(stream_forever());
     let note_arrival = async |request: axum::extract::Request| {
@@ -39,7 +41,9 @@ pub(crate) fn for_axum(locks: &LockManager) -> axum::Router {
 
 pub(crate) fn for_actix(config: &mut ServiceConfig, locks: &LockManager) {
     let user = |_: &actix_web::HttpRequest| Some("user".to_owned());
-    let keys = IdempotencyKeys::per_user(locks.clone(), DAY, user).wait(seconds(5));
+    let keys = IdempotencyKeys::per_user(locks.clone(), DAY, user)
+        .on_interrupted(OnInterrupted::Run)
+        .wait(seconds(5));
     let locks = locks.clone();
     let endless = async || actix_web::HttpResponse::Ok().streaming(stream_forever());
     let transfers = web::resource("/").to(move |body| handle(locks.clone(), body));

@@ -12,19 +12,16 @@ use super::{failed, pay};
 use std::time::Duration;
 
 use axum::{Router, http::request::Parts};
-use lockruntime::{LockManager, web::IdempotencyKeys};
+use lockruntime::{LockManager, OnInterrupted, web::IdempotencyKeys};
 
 /// Your authentication middleware puts this into the request's extensions.
 #[derive(Clone)]
 struct User(i64);
 
-fn with_replays(routes: Router, locks: LockManager) -> Router {
+fn with_replays(routes: Router, locks: LockManager, on_interrupted: OnInterrupted) -> Router {
     let user = |request: &Parts| request.extensions.get().map(|User(id)| id.to_string());
-    routes.layer(IdempotencyKeys::per_user(
-        locks,
-        Duration::from_secs(24 * 60 * 60),
-        user,
-    ))
+    let keys = IdempotencyKeys::per_user(locks, Duration::from_secs(24 * 60 * 60), user);
+    routes.layer(keys.on_interrupted(on_interrupted))
 }
 
 use axum::{extract::Request, middleware::Next, response::Response};
@@ -53,9 +50,9 @@ fn app(db: PgPool, locks: LockManager) -> Router {
     let routes = Router::new()
         .route("/payments", post(handle))
         .with_state(db);
-    with_replays(routes, locks.clone())
+    with_replays(routes, locks.clone(), OnInterrupted::Run)
         .layer(from_fn(authenticate))
-        .layer(RunToEnd::new(locks).for_every_lock())
+        .layer(RunToEnd::new(locks))
 }
 // End idempotency.md
 
@@ -87,7 +84,7 @@ async fn charge() -> String {
 pub(crate) fn for_axum(locks: &LockManager) -> Router {
     let db = PgPool::connect_lazy(&std::env::var("DATABASE_URL").unwrap()).unwrap();
     let alone = Router::new().route("/charges", post(charge));
-    let alone = with_replays(alone, locks.clone()).layer(from_fn(authenticate));
+    let alone = with_replays(alone, locks.clone(), OnInterrupted::Run).layer(from_fn(authenticate));
     app(db, locks.clone()).merge(alone)
 }
 
@@ -97,5 +94,9 @@ pub(crate) fn for_actix(config: &mut web::ServiceConfig, locks: &LockManager) {
         Some(id.to_string())
     };
     let keys = IdempotencyKeys::per_user(locks.clone(), Duration::from_secs(24 * 60 * 60), user);
-    config.service(web::resource("/charges").to(charge).wrap(keys));
+    config.service(
+        web::resource("/charges")
+            .to(charge)
+            .wrap(keys.on_interrupted(OnInterrupted::Run)),
+    );
 }

@@ -1,0 +1,66 @@
+//! Decides what a handler's response means for its key: it is stored, a retry may run, or the
+//! outcome is unknown.
+//!
+//! The layer must recognize our own errors that precede a start. If it stored one, or left a mark
+//! for it, a lock that was busy once would fail every retry. The response alone doesn't tell: a
+//! `LockError` may have become a bare `StatusCode`, or be wrapped in the service's own error. So
+//! each conversion notes its status in the handler's task.
+
+use std::cell::Cell;
+
+use super::Settings;
+use crate::call::nesting;
+use crate::options::OnInterrupted;
+use crate::web::refusal::{Noted, REFUSED_WITH, Refusal, note};
+use crate::web::response::Recordable;
+
+/// Runs a handler under its key's lock. Returns the response to store, or else what the handler has
+/// returned. `status_of` converts an error of the inner service, if that may be one of ours.
+pub(super) async fn run_handler<R: Recordable, E>(
+    handler: impl Future<Output = Result<R, E>>,
+    status_of: fn(&E) -> Option<u16>,
+    settings: &Settings,
+) -> Result<R, Result<R, E>> {
+    let watched = async {
+        let output = handler.await;
+        let status = match &output {
+            Ok(response) => {
+                // A response that was made in another task has left no note, but may carry its error.
+                let _noted = response.lock_error().map(Refusal::of);
+                Some(response.head().status)
+            }
+            Err(error) => status_of(error),
+        };
+        (output, status, REFUSED_WITH.with(Cell::get))
+    };
+    let scoped = REFUSED_WITH.scope(Cell::new(Noted::default()), watched);
+    let (output, status, noted) = scoped.await;
+    // An outer layer has to know too.
+    note(noted);
+    // A handler that answers with another status, such as 202, may have done its work.
+    let is_ours = |noted: Option<u16>| noted.is_some() && noted == status;
+    let unstored = match output {
+        Ok(response) if !is_ours(noted.retry) && response.is_final_by(&*settings.store_if.0) => {
+            return Ok(response);
+        }
+        unstored => unstored,
+    };
+    let has_failed = unstored.is_err() || matches!(status, Some(408 | 500..));
+    if has_failed && settings.on_interrupted == OnInterrupted::Refuse {
+        mark_unless_harmless(is_ours(noted.unstarted));
+    }
+    Err(unstored)
+}
+
+/// A handler that has failed may have charged first, so all of it counts as an effect.
+fn mark_unless_harmless(precedes_a_start: bool) {
+    let Some(call) = nesting::current().and_then(|lock| lock.first().acquisition.spec.once.clone())
+    else {
+        return;
+    };
+    let handler = &call.effects.handler;
+    let is_unstarted = precedes_a_start && !handler.has_stopped_half_way();
+    if !is_unstarted && !handler.has_taken_all_back() {
+        call.effects.try_start();
+    }
+}
