@@ -89,12 +89,6 @@ impl RunToEnd {
         Self { locks }
     }
 
-    #[doc(hidden)]
-    #[must_use]
-    pub fn for_every_lock(self) -> Self {
-        self
-    }
-
     fn around<S>(&self, inner: S) -> RunToEndService<S> {
         let locks = self.locks.clone();
         RunToEndService { inner, locks }
