@@ -144,6 +144,9 @@ pub(crate) struct AcquireOptions {
     pub(crate) reentrant: Option<bool>,
     /// A long hold or wait is normal.
     pub(crate) endless: bool,
+    /// A call counts as stuck after this time, or after `warn_after` if that is longer, even if it
+    /// is `endless`.
+    pub(crate) stuck_after: Option<Duration>,
     /// The call doesn't wait for its release.
     pub(crate) in_background: bool,
     /// The caller logs the backend's errors itself.
@@ -165,6 +168,7 @@ impl Default for AcquireOptions {
             watchdog: true,
             reentrant: None,
             endless: false,
+            stuck_after: None,
             in_background: false,
             has_own_log: false,
         }

@@ -8,7 +8,7 @@ use crate::backend::Holder;
 use crate::error::{BackendError, LockError, LossReason};
 use crate::key::LockKey;
 use crate::options::{Mode, OnLost, Sharing};
-use crate::stored::{AttemptEnd, Mismatch, OnceCall};
+use crate::stored::{AttemptEnd, Function, Mismatch, OnceCall};
 
 #[derive(Clone, Debug)]
 pub(crate) struct CallSpec {
@@ -35,10 +35,14 @@ pub(crate) struct CallSpec {
     pub(crate) max_waiters: Option<u32>,
     pub(crate) max_hold: Option<Duration>,
     pub(crate) min_hold: Duration,
+    /// For a job's run: the least time after which it counts as stuck, although it is `endless`.
+    pub(crate) stuck_after: Option<Duration>,
     /// With `once`: the result, as soon as the function has succeeded.
     pub(crate) once: Option<Arc<OnceCall>>,
     /// With `once`: the storage has a mark for this attempt, from its lock until its end.
     pub(crate) marks: bool,
+    /// The function is a transaction, which looks for its result in the database first.
+    pub(crate) is_transaction: bool,
     /// The caller logs the backend's errors itself.
     pub(crate) has_own_log: bool,
 }
@@ -57,6 +61,14 @@ impl CallSpec {
         // A long queue is normal for a limiter, and a list of keys couldn't replace it.
         let is_limiter = matches!(self.sharing, Sharing::Permits(_));
         self.inner && self.wait.is_none() && !self.holder.endless && !is_limiter
+    }
+
+    /// Whether the call counts as stuck after it has waited or held its lock for `time`.
+    pub(crate) fn is_stuck(&self, time: Duration, warn_after: Duration) -> bool {
+        match self.stuck_after {
+            Some(least) => time >= warn_after.max(least),
+            None => time >= warn_after && !self.holder.endless,
+        }
     }
 
     /// Whether a limit can cancel the function, and that is worth a warning. Jobs and leaders are
@@ -171,6 +183,19 @@ impl CallSpec {
     /// The error of a call with `once` for which the storage has this result.
     pub(crate) fn already_done(&self, result: Arc<[u8]>) -> LockError {
         let (key, mode) = (self.key.clone(), self.mode);
+        if let Some(once) = &self.once
+            && Function::is_job_mixed_up(&once.options, &result)
+        {
+            let reason = "a scheduled job stores its periods under `KEY:NUMBER`, and shares this \
+                          key with a function that has `once`; give jobs their own prefix, such \
+                          as `job:`";
+            return LockError::NoResult {
+                key,
+                mode,
+                reason: reason.to_owned(),
+                claimed: false,
+            };
+        }
         match self.once.as_ref().map(|once| once.value_of(result)) {
             Some(Ok(value)) => LockError::AlreadyDone { key, mode, value },
             Some(Err(Mismatch::Function(function))) => {

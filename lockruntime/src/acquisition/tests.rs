@@ -34,6 +34,8 @@ pub(crate) fn spec(mode: Mode, wait: Option<u64>) -> CallSpec {
         inner: false,
         marks: false,
         has_own_log: false,
+        is_transaction: false,
+        stuck_after: None,
         on_lost: OnLost::Cancel,
         wait: wait.map(ms),
         max_waiters: None,

@@ -269,6 +269,16 @@ pub trait Backend: fmt::Debug + Send + Sync + 'static {
         Box::pin(std::future::ready(Ok(Health::new())))
     }
 
+    /// Checks whether the backend keeps its results and marks, which calls with
+    /// `on_interrupted = "refuse"` rely on. By default it passes, so a wrapper must forward it.
+    ///
+    /// Return [`BackendErrorKind::Unsupported`] if it can lose them, and say what to change. Those
+    /// calls then fail with that error. Any other error means that there is no answer yet. The
+    /// manager repeats the check until it has passed once.
+    fn check_durability(&self) -> BoxFuture<Result<(), BackendError>> {
+        Box::pin(std::future::ready(Ok(())))
+    }
+
     /// Creates or upgrades what the backend needs, such as tables, and returns how many steps that
     /// took. By default there are none.
     fn migrate(&self) -> BoxFuture<Result<usize, BackendError>> {

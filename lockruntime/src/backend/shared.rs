@@ -58,6 +58,10 @@ impl<B: Backend + ?Sized> Backend for Arc<B> {
         B::health(self)
     }
 
+    fn check_durability(&self) -> BoxFuture<Result<(), BackendError>> {
+        B::check_durability(self)
+    }
+
     fn migrate(&self) -> BoxFuture<Result<usize, BackendError>> {
         B::migrate(self)
     }

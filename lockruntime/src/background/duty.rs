@@ -5,6 +5,7 @@ use std::pin::pin;
 use std::time::Duration;
 
 use futures_util::future::{Either, select};
+use tokio::sync::watch;
 
 use super::term::LeaderTerm;
 use crate::clock;
@@ -18,6 +19,9 @@ const RELEASED: &str = "it no longer holds its lock";
 pub(super) trait Duty: Send + 'static {
     /// The label `kind` of its failures.
     const KIND: &'static str;
+
+    /// What to add to the log line if a shutdown's budget has ended the term.
+    const SHUTDOWN_ADVICE: &'static str = "";
 
     /// The error says why the term has failed.
     fn perform(&mut self, term: LeaderTerm) -> impl Future<Output = Result<(), String>> + Send;
@@ -39,12 +43,7 @@ where
 
     async fn perform(&mut self, term: LeaderTerm) -> Result<(), String> {
         let function = (self.function)(term.clone());
-        let work = async {
-            match self.timeout {
-                Some(timeout) => run_with_timeout(Self::KIND, timeout, function).await,
-                None => function.await.map_err(|error| format!("{error:#}")),
-            }
-        };
+        let work = run_with_timeout(Self::KIND, self.timeout, function);
         match select(pin!(work), pin!(term.lock.lost())).await {
             Either::Left((result, _)) => result,
             Either::Right(_) => Err(RELEASED.to_owned()),
@@ -52,11 +51,27 @@ where
     }
 }
 
+/// Shows each term to the handles of `campaign`.
+pub(super) struct Flag(pub(super) watch::Sender<Option<LeaderTerm>>);
+
+impl Duty for Flag {
+    const KIND: &'static str = "term";
+    const SHUTDOWN_ADVICE: &'static str = ". A `Leadership` was still alive, and kept the lock for \
+        the whole budget; call its `resign` when your work has stopped, or drop all of its clones";
+
+    async fn perform(&mut self, term: LeaderTerm) -> Result<(), String> {
+        self.0.send_replace(Some(term.clone()));
+        // A shutdown only lowers the flag, because work that saw it raised may still be running.
+        term.stop.requested_by_owner().await;
+        Ok(())
+    }
+}
+
 /// Calls its function in a loop.
 pub(super) struct Steps<F> {
     pub(super) key: &'static str,
     pub(super) step: F,
-    pub(super) timeout: Duration,
+    pub(super) timeout: Option<Duration>,
 }
 
 impl<F, R, E> Duty for Steps<F>
@@ -88,9 +103,12 @@ where
 
 async fn run_with_timeout<E: Display>(
     kind: &str,
-    timeout: Duration,
+    timeout: Option<Duration>,
     work: impl Future<Output = Result<(), E>>,
 ) -> Result<(), String> {
+    let Some(timeout) = timeout else {
+        return work.await.map_err(|error| format!("{error:#}"));
+    };
     match clock::within(timeout, work).await {
         Some(result) => result.map_err(|error| format!("{error:#}")),
         None => Err(format!(

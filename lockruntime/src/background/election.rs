@@ -14,7 +14,7 @@ use super::task::{catch_panic, is_bad_setting, report_unreached};
 use super::term::LeaderTerm;
 use crate::call::nesting;
 use crate::clock;
-use crate::error::LockError;
+use crate::error::{LockError, LossReason};
 use crate::manager::{LockManager, LockRequest};
 use crate::mutex::lock;
 use crate::telemetry::{self, BackgroundEvent};
@@ -91,6 +91,12 @@ impl Election {
         let error = match outcome {
             Ok(outcome) if started.get().is_none() => return outcome.map(drop),
             Ok(Ok(result)) => result.err(),
+            Ok(Err(
+                lost @ LockError::Lost {
+                    reason: LossReason::ShutDown,
+                    ..
+                },
+            )) => Some(format!("{lost}{}", D::SHUTDOWN_ADVICE)),
             Ok(Err(lost)) => Some(lost.to_string()),
             Err(panic) => Some(panic),
         };

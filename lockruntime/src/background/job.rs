@@ -35,15 +35,16 @@ impl LockManager {
     /// an outage only delays it, if the outage or the killed instance's lease ends within the
     /// period. See [the guide](crate::guide::jobs).
     ///
-    /// **A run that outlasts its [`limit`](JobRequest::limit) is cancelled**, so choose one.
+    /// A run may take any time, unless you set a [`limit`](JobRequest::limit). One that outlasts
+    /// both its period and the manager's [`warn_after`](crate::LockManagerBuilder::warn_after) is
+    /// reported as stuck.
     ///
-    /// The job locks `key` and `key:PERIOD`, so each job and each schedule needs its own key. The
-    /// manager warns if it runs two schedules with one key. `key` is static, because it is the
-    /// label of the job's metrics.
+    /// The job locks `key` and `key:PERIOD`, so each job and each schedule needs its own key. `key`
+    /// is static, because it is the label of the job's metrics.
     ///
-    /// **Give jobs their own prefix**, such as `job:`. `PERIOD` is a number, so the job `billing`
-    /// can share a result with a function that has `once` and the key `billing:<id>`. Whichever
-    /// comes second then doesn't run.
+    /// Give jobs their own prefix, such as `job:`. `PERIOD` is a number, so the job `billing` can
+    /// meet a function with `once` and the key `billing:<id>`. If the function comes second, it
+    /// returns [`LockError::NoResult`]. If the job does, it skips that period with a warning.
     ///
     /// # Examples
     ///
@@ -53,8 +54,8 @@ impl LockManager {
     /// # async fn write_report(_: lockruntime::JobRun) -> std::io::Result<()> { Ok(()) }
     /// # fn start(locks: &lockruntime::LockManager) {
     /// const HOUR: Duration = Duration::from_secs(60 * 60);
-    /// // Every day at 03:00 UTC, for two hours at most.
-    /// let job = locks.every("job:report", HOUR * 24).offset(HOUR * 3).limit(HOUR * 2);
+    /// // Every day at 03:00 UTC.
+    /// let job = locks.every("job:report", HOUR * 24).offset(HOUR * 3);
     /// tokio::spawn(job.run(write_report));
     /// # }
     /// ```
@@ -72,7 +73,7 @@ impl LockManager {
     /// // in #[tokio::test(start_paused = true)]
     /// let process = lockruntime::testing::TestLocks::new();
     /// let (sender, runs) = std::sync::mpsc::channel();
-    /// let job = process.manager().every("job:report", DAY).limit(DAY / 12);
+    /// let job = process.manager().every("job:report", DAY);
     /// tokio::spawn(job.run(move |run| std::future::ready(sender.send(run.period()))));
     /// tokio::time::sleep(DAY * 2).await;
     /// assert_eq!(runs.try_iter().count(), 3);
@@ -114,17 +115,17 @@ impl JobRequest {
 
     /// Sets how long a killed instance blocks the job. It doesn't limit a run.
     ///
-    /// Defaults to the manager's lease, or to the [`limit`](Self::limit) and its grace if those are
-    /// shorter, but not below one second. With a shorter lease, a run only
+    /// Defaults to the manager's lease, but to at most three quarters of the period, or if you set
+    /// a [`limit`](Self::limit), that limit and its grace. It isn't lowered below one second.
+    /// With a shorter lease, a run only
     /// [survives shorter outages](crate::guide::choosing#the-lease).
     pub fn lease(mut self, lease: Duration) -> Self {
         self.lease = Some(lease);
         self
     }
 
-    /// Sets how long a run may take until [`JobRun::should_stop`] returns `true`. Defaults to half
-    /// the period. `Duration::MAX` allows any length, but a run that hangs then blocks the job
-    /// until its process ends.
+    /// Sets how long a run may take until [`JobRun::should_stop`] returns `true`. Unlimited by
+    /// default, so a run that hangs blocks the job until its process ends.
     ///
     /// A run that continues is cancelled at its next `.await` after a grace. The grace is a quarter
     /// of the period or half the limit, whichever is longer, but at most 14 s.
@@ -152,8 +153,9 @@ impl JobRequest {
     ///
     /// # Errors
     ///
-    /// [`ConfigError`] if the job can never run, because its key or a duration is invalid, or its
-    /// backend doesn't support `once`. This error is also logged.
+    /// [`ConfigError`] if the job can never run, because its key or a duration is invalid, its
+    /// backend doesn't support `once`, or its manager runs another schedule or a leader with its
+    /// key. This error is also logged.
     ///
     /// # Panics
     ///
@@ -210,6 +212,7 @@ impl JobRequest {
                         return Err(error.to_string());
                     }
                     Outcome::Finished
+                    | Outcome::Taken
                     | Outcome::Skipped
                     | Outcome::Stopped(_)
                     | Outcome::NotLocked(_) => {}
@@ -244,7 +247,7 @@ impl JobRequest {
                 period,
                 fencing_token: lock.fencing_token(),
                 stop: stop.clone(),
-                limit: clock::now() + schedule.limit,
+                limit: schedule.limit.map(|limit| clock::now() + limit),
                 was_told_to_stop: Arc::default(),
             };
             let mut unfinished = UnfinishedRun(Some(&run));
@@ -258,18 +261,19 @@ impl JobRequest {
             }
             result.map_err(Outcome::Failed)
         };
-        let max_hold = schedule.max_hold();
-        let longest_lease = max_hold.max(SHORTEST_DEFAULT_LEASE);
+        let longest_lease = schedule.longest_lease().max(SHORTEST_DEFAULT_LEASE);
         let default_lease = self.locks.default_lease().min(longest_lease);
         let lease = self.lease.unwrap_or(default_lease);
-        // Both locks are `endless`, because `max_hold` ends a run that hangs, while `warn_after`
-        // would report every long one as stuck.
+        // Both locks are `endless`, because `warn_after` alone would report every long run as stuck.
         let exclusive = async {
             let request = self.locks.lock(self.key).template(self.key).lease(lease);
             // Waiting for this release could outlast the period's lease, and lose a finished run.
             let request = request.release_in_background();
-            let request = request.with_own_log();
-            match request.endless().max_hold(max_hold).run_or_skip(work).await {
+            let mut request = request.with_own_log().endless().stuck_after(self.period);
+            if let Some(max_hold) = schedule.max_hold() {
+                request = request.max_hold(max_hold);
+            }
+            match request.run_or_skip(work).await {
                 Ok(result) => result.unwrap_or(Err(Outcome::Skipped)),
                 Err(error) => Err(Outcome::NotLocked(error)),
             }
@@ -279,8 +283,8 @@ impl JobRequest {
         let request = request.with_own_log();
         let once = request.endless().lease(lease).once(self.period * 2);
         match once.for_period().try_run(exclusive).await {
-            // The attribute may have stored another value than `()` for this period.
-            Ok(Ok(_)) | Err(LockError::NoResult { .. }) => Outcome::Finished,
+            Ok(Ok(_)) => Outcome::Finished,
+            Err(LockError::NoResult { .. }) => Outcome::Taken,
             Err(LockError::Busy { .. } | LockError::ShuttingDown { .. }) => Outcome::Skipped,
             Ok(Err(Outcome::NotLocked(error))) | Err(error) if started.is_some() => {
                 Outcome::Failed(describe_cancellation(&error))
@@ -297,7 +301,7 @@ pub struct JobRun {
     period: u64,
     fencing_token: FencingToken,
     stop: Stop,
-    limit: Moment,
+    limit: Option<Moment>,
     was_told_to_stop: Arc<AtomicBool>,
 }
 
@@ -323,7 +327,8 @@ impl JobRun {
     /// `Ok`, and the next run does the rest. So only call it while there is work left.
     #[must_use]
     pub fn should_stop(&self) -> bool {
-        let should_stop = self.stop.is_requested() || clock::now() >= self.limit;
+        let is_at_limit = self.limit.is_some_and(|limit| clock::now() >= limit);
+        let should_stop = self.stop.is_requested() || is_at_limit;
         self.was_told_to_stop.fetch_or(should_stop, SeqCst) || should_stop
     }
 }
@@ -343,6 +348,9 @@ impl Drop for UnfinishedRun<'_> {
 enum Outcome {
     /// The period is finished, by this run or by an earlier one.
     Finished,
+    /// Another function has stored its result under the period's key. That may be this job's work,
+    /// from before a switch from the attribute, so the period must not run.
+    Taken,
     /// The job wasn't called, because another instance is running it or the loop is ending.
     Skipped,
     /// The job wasn't called, because its locks failed.
@@ -362,6 +370,8 @@ struct Reporter {
     key: &'static str,
     /// The period of the previous attempt, if its locks failed. An outage is only logged once.
     not_locked_in: Option<u64>,
+    /// The latest period whose key had another function's result. That is only logged once.
+    taken_in: Option<u64>,
 }
 
 impl Reporter {
@@ -369,6 +379,7 @@ impl Reporter {
         Self {
             key,
             not_locked_in: None,
+            taken_in: None,
         }
     }
 
@@ -377,6 +388,12 @@ impl Reporter {
         let event = match outcome {
             Outcome::Skipped => return,
             Outcome::Finished => BackgroundEvent::PeriodFinished(schedule.start_of(period)),
+            Outcome::Taken => {
+                if self.taken_in.replace(period) != Some(period) {
+                    telemetry::background(self.key, &BackgroundEvent::KeyShared);
+                }
+                BackgroundEvent::PeriodFinished(schedule.start_of(period))
+            }
             Outcome::Failed(error) => BackgroundEvent::JobFailed { period, error },
             Outcome::Stopped(run) => BackgroundEvent::JobStopped {
                 period,

@@ -1,18 +1,16 @@
 //! A leader: one instance holds a lock and works, while the others wait in its queue.
 
-use std::convert::Infallible;
 use std::fmt::Display;
 use std::time::Duration;
 
 use futures_util::FutureExt;
 use tokio::sync::watch;
 
-use super::STEP_TIME;
-use super::duty::{Duty, Steps, WholeTerm};
+use super::duty::{Duty, Flag, Steps, WholeTerm};
 use super::election::Election;
 use super::leadership::Leadership;
 use super::role::Role;
-use super::stop::Owner;
+use super::stop::{Owner, Stop};
 use super::task::{run_in_task, spawn_loop};
 use super::term::LeaderTerm;
 use crate::clock;
@@ -92,11 +90,10 @@ impl LeaderRequest {
         self
     }
 
-    /// Sets how long one call of your function may take until it is cancelled.
+    /// Sets how long one call of your function may take until it is cancelled. Unlimited by
+    /// default, so a function that hangs leads until its process ends.
     ///
-    /// For a step of [`run`](Self::run), it defaults to 14 s, which is what started work has in a
-    /// [shutdown](crate::guide::shutdown) with a budget of 20 s. [`run_term`](Self::run_term) has
-    /// no timeout by default, and [`campaign`](Self::campaign) doesn't accept one.
+    /// [`campaign`](Self::campaign) has no function, and doesn't accept a timeout.
     pub fn timeout(mut self, timeout: Duration) -> Self {
         self.timeout = Some(timeout);
         self
@@ -175,7 +172,7 @@ impl LeaderRequest {
     /// # Errors
     ///
     /// [`ConfigError`] if this instance can never lead, because its key or a duration is invalid,
-    /// or its manager has no backend. This error is also logged.
+    /// or its manager has no backend, or runs a job with its key. This error is also logged.
     ///
     /// # Panics
     ///
@@ -187,17 +184,18 @@ impl LeaderRequest {
         E: Display + 'static,
     {
         let key = self.election.key;
-        let timeout = self.timeout.unwrap_or(STEP_TIME);
+        let timeout = self.timeout;
         self.run_duty(Steps { key, step, timeout })
     }
 
     /// Starts the election in a task, and returns a handle that tells whether this instance leads.
     ///
-    /// The instance leads until its lock is lost, and then queues again. It resigns when you call
-    /// [`Leadership::resign`], the manager shuts down, or the last handle is dropped.
+    /// The instance leads until its lock is lost, and then queues again. At a shutdown, the
+    /// flag falls, but the lock stays until you call [`Leadership::resign`], drop the last handle,
+    /// or the budget ends. So resign when your work has stopped.
     ///
-    /// **A flag doesn't stop work that has started, not even in a deploy**, so that work can
-    /// overlap with the next leader's. If it must not, use [`run_term`](Self::run_term).
+    /// **A flag doesn't stop work that has started**, so after a lost lock, that work can overlap
+    /// with the next leader's. [`run_term`](Self::run_term) cancels it instead.
     ///
     /// # Examples
     ///
@@ -211,14 +209,15 @@ impl LeaderRequest {
     ///     }
     ///     tokio::time::sleep(std::time::Duration::from_secs(1)).await;
     /// }
+    /// leadership.resign().await;
     /// # Ok(()) }
     /// ```
     ///
     /// # Errors
     ///
     /// [`ConfigError`] if the key or the lease is invalid, you have set a
-    /// [`timeout`](Self::timeout), the manager has no backend, or you call this outside a tokio
-    /// runtime. This error is also logged.
+    /// [`timeout`](Self::timeout), the manager has no backend or runs a job with this key, or you
+    /// call this outside a tokio runtime. This error is also logged.
     ///
     /// # Panics
     ///
@@ -235,28 +234,20 @@ impl LeaderRequest {
             return Err(Role::Leader.refuse(key, &error.to_string()));
         }
         let (terms, latest) = watch::channel(None);
-        let function = move |term: LeaderTerm| {
-            let ended = term.stop_requested();
-            terms.send_replace(Some(term));
-            ended.map(Ok::<(), Infallible>)
-        };
-        let duty = WholeTerm {
-            function,
-            timeout: None,
-        };
         let owner = Owner::default();
         let (running, finished) = watch::channel(());
         let start_loop = async move |stop| {
             let _running = running;
-            let outcome = self.election.clone().run(stop, duty).await;
+            let outcome = self.election.clone().run(stop, Flag(terms)).await;
             // A follower withdraws in the background, and its ticket may just have got the lock.
             self.election.request().await_releases().await;
             outcome
         };
+        let stop = Stop::new(locks.clone(), &owner);
         spawn_loop(locks, Role::Leader, key, &owner, start_loop)?;
         // Without timers, the caller panics here. Nobody would see the panic of the task.
         clock::sleep(Duration::ZERO).now_or_never();
-        Ok(Leadership::new(latest, owner, finished))
+        Ok(Leadership::new(latest, owner, stop, finished))
     }
 
     async fn run_duty(self, duty: impl Duty) -> Result<(), ConfigError> {

@@ -3,9 +3,12 @@
 //! The flag isn't stored. Each read asks the latest term whether it should stop, so the flag falls
 //! even if the election's task hasn't run since, and always before the lock is released.
 
+use std::pin::pin;
+
+use futures_util::future::{Either, select};
 use tokio::sync::watch;
 
-use super::stop::Owner;
+use super::stop::{Owner, Stop};
 use super::term::LeaderTerm;
 use crate::token::FencingToken;
 
@@ -13,12 +16,15 @@ use crate::token::FencingToken;
 /// [`campaign`](super::LeaderRequest::campaign).
 ///
 /// It is cheap to clone, and all clones show the same election. The instance resigns when you call
-/// [`resign`](Self::resign), its manager shuts down, or the last clone is dropped. The flag is
-/// `false` before the lock is released.
+/// [`resign`](Self::resign), or drop the last clone. The flag is `false` before the lock is
+/// released.
 ///
-/// **A flag doesn't stop work that has started, not even in a deploy.** The next leader can start
-/// right after you have checked it. If two instances must not work at once, use
-/// [`run_term`](super::LeaderRequest::run_term), which keeps the lock until your function returns.
+/// At a shutdown, the flag falls at once, but the lock stays until the instance resigns, so that
+/// your work can finish before the next leader's starts. **Resign when your work has stopped**, or
+/// the shutdown takes its whole budget, and logs a lost lock.
+///
+/// A flag doesn't stop work that has started, so after a lost lock, that work can overlap with the
+/// next leader's. [`run_term`](super::LeaderRequest::run_term) cancels it instead.
 #[derive(Debug)]
 #[must_use = "dropping the last clone resigns"]
 pub struct Leadership {
@@ -26,6 +32,7 @@ pub struct Leadership {
     /// The latest term's token, and whether it was still going, when `changed` last returned.
     seen: Option<(FencingToken, bool)>,
     owner: Owner,
+    stop: Stop,
     /// This channel closes when the election's task has waited for its last release.
     finished: watch::Receiver<()>,
 }
@@ -36,6 +43,7 @@ impl Clone for Leadership {
         Self::new(
             self.latest.clone(),
             self.owner.clone(),
+            self.stop.clone(),
             self.finished.clone(),
         )
     }
@@ -45,12 +53,14 @@ impl Leadership {
     pub(super) fn new(
         latest: watch::Receiver<Option<LeaderTerm>>,
         owner: Owner,
+        stop: Stop,
         finished: watch::Receiver<()>,
     ) -> Self {
         Self {
             latest,
             seen: None,
             owner,
+            stop,
             finished,
         }
     }
@@ -75,11 +85,11 @@ impl Leadership {
     }
 
     /// Waits until a term starts or ends, and returns whether this instance is the leader now.
-    /// Returns `None` once the election has ended, as it does at a shutdown or after
-    /// [`resign`](Self::resign).
+    /// At a shutdown or after [`resign`](Self::resign), it reports the end of the current term, and
+    /// then returns `None`.
     ///
-    /// If there were changes since the previous call on this handle, it returns at once, and only
-    /// reports the latest state. So `Some(true)` can follow `Some(true)`, with a new fencing token.
+    /// If there were changes since the previous call on this handle, it returns at once, and skips
+    /// the terms that you have missed. There is always a `Some(false)` between two `Some(true)`.
     /// The first call on a clone also reports a term that its original has already seen.
     ///
     /// # Examples
@@ -90,8 +100,9 @@ impl Leadership {
     /// let mut leadership = locks.leader("leader:cache").campaign()?;
     /// while let Some(is_leader) = leadership.changed().await {
     ///     println!("this instance leads: {is_leader}");
-    /// #   locks.shutdown(std::time::Duration::from_secs(5)).await;
+    /// #   leadership.resign().await;
     /// }
+    /// leadership.resign().await;
     /// # Ok(()) }
     /// ```
     ///
@@ -106,12 +117,23 @@ impl Leadership {
                 .as_ref()
                 .map(|term| (term.fencing_token(), is_leader));
             if state != self.seen {
+                // A slow reader must stop the earlier term's work before it starts the next one's.
+                if is_leader && let Some((token, true)) = self.seen {
+                    self.seen = Some((token, false));
+                    return Some(false);
+                }
                 self.seen = state;
                 return Some(is_leader);
             }
             match latest.filter(|_| is_leader) {
                 Some(term) => term.stop_requested().await,
-                None => self.latest.changed().await.ok()?,
+                // After a shutdown, the election's task waits for this handle, so it won't end first.
+                None => {
+                    match select(pin!(self.latest.changed()), pin!(self.stop.requested())).await {
+                        Either::Left((changed, _)) => changed.ok()?,
+                        Either::Right(_) => return None,
+                    }
+                }
             }
         }
     }
@@ -124,8 +146,8 @@ impl Leadership {
     /// the manager keeps trying in the background. You can call it again, from any clone, and after
     /// a shutdown. To rejoin the election, call [`campaign`](super::LeaderRequest::campaign) again.
     ///
-    /// Call this before `main` returns, unless you shut the manager down. Dropping the last clone
-    /// doesn't wait for the release, so the next leader might have to wait for the lease to expire.
+    /// Call this when your work has stopped. Dropping the last clone doesn't wait for the release,
+    /// so if `main` returns then, the next leader might have to wait for the lease to expire.
     ///
     /// # Examples
     ///

@@ -19,12 +19,7 @@ mod stop;
 mod task;
 mod term;
 
-use std::time::Duration;
-
 pub use job::{JobRequest, JobRun};
 pub use leader::LeaderRequest;
 pub use leadership::Leadership;
 pub use term::LeaderTerm;
-
-/// The time that started work has under the guide's shutdown budget. The guide's payment fits in.
-const STEP_TIME: Duration = Duration::from_secs(14);

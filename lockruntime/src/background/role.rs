@@ -1,4 +1,4 @@
-//! What a loop uses its key for, and the warning about a key with two uses.
+//! What a loop uses its key for, and the error for a key with two uses.
 
 use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
@@ -37,19 +37,27 @@ pub(super) struct KeyUse {
 }
 
 impl KeyUse {
-    /// Warns if another loop of the same manager uses the key in another role.
-    pub(super) fn register(key: &'static str, role: Role, stop: Stop) -> Arc<Self> {
+    /// Fails if another loop of the same manager uses the key in another role.
+    pub(super) fn register(key: &'static str, role: Role, stop: Stop) -> Result<Arc<Self>, String> {
         static USES: Mutex<Vec<Weak<KeyUse>>> = Mutex::new(Vec::new());
         let own = Arc::new(Self { key, role, stop });
         let mut uses = lock(&USES);
         uses.retain(|other| other.strong_count() > 0);
         let others: Vec<_> = uses.iter().filter_map(Weak::upgrade).collect();
-        uses.push(Arc::downgrade(&own));
-        drop(uses);
-        if others.iter().any(|other| own.conflicts_with(other)) {
-            telemetry::background(key, &BackgroundEvent::KeyShared);
+        let has_conflict = others.iter().any(|other| own.conflicts_with(other));
+        if !has_conflict {
+            uses.push(Arc::downgrade(&own));
         }
-        own
+        // One of `others` may be the last handle of a manager, whose drop must not hold this mutex.
+        drop(uses);
+        if has_conflict {
+            return Err(
+                "its key is used by two schedules, or by a job and a leader, so some of their work \
+                 would never run; give each its own key"
+                    .to_owned(),
+            );
+        }
+        Ok(own)
     }
 
     /// A loop that is stopping doesn't count, because it is being replaced.

@@ -2,13 +2,14 @@
 
 use std::time::Duration;
 
-use super::STEP_TIME;
 use crate::backoff::Backoff;
 use crate::clock::Moment;
 
 /// A result is kept for two periods, and `once` keeps one for a year at most.
 const LONGEST_PERIOD: Duration = Duration::from_secs(365 * 24 * 60 * 60 / 2);
 const LONGEST_PAUSE: Duration = Duration::from_secs(60);
+/// The time that started work has under the guide's shutdown budget. The guide's payment fits in.
+const LONGEST_GRACE: Duration = Duration::from_secs(14);
 const MILLISECOND: Duration = Duration::from_millis(1);
 
 /// The periods of one job, and the failures of this instance in the current one.
@@ -17,7 +18,7 @@ pub(super) struct Schedule {
     pub(super) period: Duration,
     offset: Duration,
     /// The time from the start of a run until it should stop.
-    pub(super) limit: Duration,
+    pub(super) limit: Option<Duration>,
     retry: Option<Retry>,
 }
 
@@ -50,16 +51,26 @@ impl Schedule {
         Ok(Self {
             period,
             offset,
-            limit: limit.unwrap_or(period / 2),
+            limit,
             retry: None,
         })
     }
 
-    /// The time from the start of a run until it is cancelled. The grace after the limit shrinks
-    /// with a short period, so that a run that hangs leaves time for another one.
-    pub(super) fn max_hold(&self) -> Duration {
-        let grace = STEP_TIME.min((self.period / 4).max(self.limit / 2));
-        self.limit.saturating_add(grace)
+    /// The time from the start of a run until it is cancelled.
+    pub(super) fn max_hold(&self) -> Option<Duration> {
+        self.limit.map(|limit| self.add_grace(limit))
+    }
+
+    /// The longest default lease. It ends within a short period, so that a killed instance leaves
+    /// time for another run.
+    pub(super) fn longest_lease(&self) -> Duration {
+        self.add_grace(self.limit.unwrap_or(self.period / 2))
+    }
+
+    /// The grace shrinks with a short period, so that a run that hangs leaves time for another one.
+    fn add_grace(&self, limit: Duration) -> Duration {
+        let grace = LONGEST_GRACE.min((self.period / 4).max(limit / 2));
+        limit.saturating_add(grace)
     }
 
     /// The number of the period at this Unix time. Earlier releases taught this formula, with its
@@ -149,14 +160,14 @@ mod tests {
     fn the_grace_is_14_s_unless_both_the_period_and_the_limit_are_short() {
         let seconds = Duration::from_secs;
         for (period, limit, grace) in [
-            (seconds(56), None, seconds(14)),
-            (seconds(20), None, seconds(5)),
-            (seconds(20), Some(seconds(28)), seconds(14)),
-            (DAY, Some(seconds(1)), seconds(14)),
-            (DAY, Some(Duration::MAX), Duration::ZERO),
+            (seconds(56), seconds(28), seconds(14)),
+            (seconds(20), seconds(10), seconds(5)),
+            (seconds(20), seconds(28), seconds(14)),
+            (DAY, seconds(1), seconds(14)),
+            (DAY, Duration::MAX, Duration::ZERO),
         ] {
-            let schedule = Schedule::new(period, Duration::ZERO, limit).unwrap();
-            assert_eq!(schedule.max_hold() - schedule.limit, grace);
+            let schedule = Schedule::new(period, Duration::ZERO, Some(limit)).unwrap();
+            assert_eq!(schedule.max_hold(), Some(limit + grace));
         }
     }
 }

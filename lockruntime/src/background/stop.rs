@@ -33,8 +33,13 @@ impl Stop {
     }
 
     pub(super) async fn requested(&self) {
-        let mut owner = self.owner.clone();
-        select(pin!(self.locks.shutdown_requested()), pin!(owner.changed())).await;
+        let shutdown = pin!(self.locks.shutdown_requested());
+        select(shutdown, pin!(self.requested_by_owner())).await;
+    }
+
+    /// Like [`requested`](Self::requested), but ignores a shutdown.
+    pub(super) async fn requested_by_owner(&self) {
+        self.owner.clone().changed().await.ok();
     }
 
     /// Sleeps for `time`, or until a stop is requested.

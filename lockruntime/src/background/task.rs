@@ -45,8 +45,9 @@ where
     let refuse = move |reason: String| role.refuse(key, &reason);
     let runtime = find_runtime(&locks).map_err(refuse)?;
     let stop = Stop::new(locks.clone(), owner);
+    let key_use = KeyUse::register(key, role, stop.clone()).map_err(refuse)?;
     let task = async move {
-        let _key_use = KeyUse::register(key, role, stop.clone());
+        let _key_use = key_use;
         locks.scope(start_loop(stop)).await.map_err(refuse)
     };
     Ok(runtime.spawn(telemetry::in_current_span(task)))

@@ -1,5 +1,6 @@
 //! One locked call: it takes its locks, runs its function under them, and releases them. Start with [`run`].
 
+pub(crate) mod durability;
 mod entered;
 mod lock_key;
 pub(crate) mod nesting;

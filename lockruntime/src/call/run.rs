@@ -24,7 +24,7 @@ use std::task::{Context, Poll, ready};
 use futures_util::future::{FutureExt, join};
 
 use super::lock_key::lock_key;
-use super::{CallSpecs, Entered, several};
+use super::{CallSpecs, Entered, durability, several};
 use crate::acquisition::CallSpec;
 use crate::call::nesting::{self, ChainEntry, NewEntry};
 use crate::clock;
@@ -491,7 +491,11 @@ pub(crate) async fn acquire(
     watchdog: &Watchdog,
     spec: Box<CallSpec>,
 ) -> Result<LockGuard, LockError> {
-    let guard = lock_key(watchdog, spec).await?;
+    let needs_check = durability::is_needed(&spec) && !watchdog.is_durable();
+    let mut guard = lock_key(watchdog, spec).await?;
+    if needs_check {
+        guard = Box::pin(durability::admit(watchdog, guard)).await?;
+    }
     guard.start_work();
     Ok(guard)
 }

@@ -312,6 +312,10 @@ impl HeldLock {
             let outcome = watchdog.release(&key.acquisition).await;
             if outcome == ReleaseOutcome::Unconfirmed {
                 watchdog.note_background_release();
+                // The work is done, and a caller that retried after an error would repeat it.
+                if lost.is_none() {
+                    return Ok(());
+                }
             }
             key.released(outcome, lost)
         };
@@ -322,16 +326,7 @@ impl HeldLock {
             };
         }
         let own = self.keys().filter(|key| !key.is_nested());
-        let released = join_all(own.map(release)).await;
-        // Callers may ignore an unconfirmed release, so it must not hide another key's loss.
-        let is_unconfirmed = |error: &LockError| {
-            !matches!(
-                error,
-                LockError::Lost { .. } | LockError::HoldCapReached { .. }
-            )
-        };
-        let errors = released.into_iter().filter_map(Result::err);
-        errors.min_by_key(is_unconfirmed).map_or(Ok(()), Err)
+        join_all(own.map(release)).await.into_iter().collect()
     }
 
     /// Releases the lock in the background.

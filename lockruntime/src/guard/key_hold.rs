@@ -110,7 +110,7 @@ impl KeyHold {
         self.acquisition.spec.ended(reason)
     }
 
-    /// The result of a release. `lost`: why the lock had already ended before, if it had.
+    /// The result of a release that needs its confirmation. `lost`: why the lock had already ended before, if it had.
     pub(crate) fn released(
         &self,
         outcome: ReleaseOutcome,

@@ -36,10 +36,7 @@ use crate::watchdog::Watchdog;
 /// let locks = LockManager::memory();
 /// let guard = locks.lock("boleto:42").acquire().await?;
 /// println!("paying with token {}", guard.fencing_token());
-/// match guard.release().await {
-///     Err(error @ (LockError::Lost { .. } | LockError::HoldCapReached { .. })) => Err(error),
-///     _ => Ok(()), // The work is done, and the manager retries an unconfirmed release.
-/// }
+/// guard.release().await // fails if the lock was lost meanwhile
 /// # }
 /// # tokio::runtime::Builder::new_current_thread().build().unwrap().block_on(example()).unwrap();
 /// ```
@@ -194,10 +191,9 @@ impl LockGuard {
     /// Releases the lock, and waits up to the manager's `release_timeout` (1 s by default) for the
     /// backend's reply.
     ///
-    /// After a timeout, the watchdog retries in the background for
-    /// [as long as that can help](crate::guide::errors). **Don't let that error fail your work**,
-    /// because a retry would repeat it. Only propagate `Lost` and `HoldCapReached`, as
-    /// [the example](Self) does.
+    /// If the backend doesn't confirm the release, this still returns `Ok`, because your work was
+    /// done under the lock. The watchdog logs that, and retries in the background for
+    /// [as long as that can help](crate::guide::errors).
     ///
     /// # Cancel safety
     ///
@@ -207,11 +203,6 @@ impl LockGuard {
     ///
     /// * [`LockError::Lost`] if the lock was no longer held.
     /// * [`LockError::HoldCapReached`] if it had reached `max_hold`.
-    /// * [`LockError::Backend`], or [`LockError::NoQuorum`] on a quorum, if the release timed out.
-    /// * [`LockError::Permission`] if the backend user isn't allowed to release the lock.
-    ///
-    /// With several keys, the first two take precedence. The others become the HTTP problem type
-    /// `lock-not-released`, which tells the client that the step has run.
     pub async fn release(mut self) -> Result<(), LockError> {
         let released = self.lock.release_with(&self.watchdog).await;
         self.released = true;
@@ -228,10 +219,7 @@ impl LockGuard {
     /// let locks = LockManager::memory();
     /// let guard = locks.lock("boleto:42").blocking_acquire()?;
     /// println!("paying with token {}", guard.fencing_token());
-    /// match guard.blocking_release() {
-    ///     Err(error @ (LockError::Lost { .. } | LockError::HoldCapReached { .. })) => Err(error),
-    ///     _ => Ok(()), // The work is done, and the manager retries an unconfirmed release.
-    /// }
+    /// guard.blocking_release()
     /// # }
     /// ```
     ///

@@ -20,7 +20,8 @@ use crate::watchdog::{Settings, Watchdog};
 /// Starts a watchdog.
 type Start = fn(Arc<dyn Backend>, Settings) -> std::io::Result<Watchdog>;
 
-/// Configures and builds a [`LockManager`]. Only the backend or its URL is required.
+/// Configures and builds a [`LockManager`]. It needs a backend or its URL, and unless its locks
+/// stay in this process, the names [`app`] and [`environment`].
 ///
 /// ```
 /// use std::time::Duration;
@@ -44,6 +45,7 @@ type Start = fn(Arc<dyn Backend>, Settings) -> std::io::Result<Watchdog>;
 /// | Authenticate to Sentinel | [`sentinel_credentials`] |
 /// | Set TLS certificates | [`tls`] |
 /// | Wait for replication | [`confirm_replicas`] |
+/// | Accept a Redis that can lose results | [`check_durability`] |
 /// | Namespace and shorten keys | [`app`], [`environment`], [`key_limit`] |
 /// | Set defaults for calls | [`lease`], [`wait`], [`max_waiters`] |
 /// | Tune timeouts | [`heartbeat`], [`presence_timeout`], [`claim_timeout`], [`release_timeout`] |
@@ -56,6 +58,7 @@ type Start = fn(Arc<dyn Backend>, Settings) -> std::io::Result<Watchdog>;
 /// [`app`]: Self::app
 /// [`backend`]: Self::backend
 /// [`build`]: Self::build
+/// [`check_durability`]: Self::check_durability
 /// [`claim_timeout`]: Self::claim_timeout
 /// [`confirm_replicas`]: Self::confirm_replicas
 /// [`credentials`]: Self::credentials
@@ -90,6 +93,7 @@ pub struct LockManagerBuilder {
     redact: Redact,
     direct: Option<bool>,
     wait_at_exit: Option<bool>,
+    check_durability: Option<bool>,
 }
 
 impl fmt::Debug for LockManagerBuilder {
@@ -108,7 +112,8 @@ impl LockManagerBuilder {
     /// Sets the application name, which is part of every key.
     ///
     /// All programs that share locks must use the same name. It can contain letters, digits, `.`,
-    /// `_` and `-`. Defaults to the URL's `app` parameter, then `LOCK_APP`, then `"app"`.
+    /// `_` and `-`. Defaults to the URL's `app` parameter, then `LOCK_APP`. Without any of them,
+    /// [`build`](Self::build) fails, unless the locks stay in this process.
     pub fn app(mut self, app: &str) -> Self {
         self.app = set(app);
         self
@@ -116,8 +121,9 @@ impl LockManagerBuilder {
 
     /// Sets the environment name, which is part of every key.
     ///
-    /// It can contain the same characters as [`app`](Self::app). Defaults to the URL's `env`
-    /// parameter, then `LOCK_ENV`, then `"prod"`.
+    /// Give each environment its own, or production can replay a result of staging. It can contain
+    /// the same characters as [`app`](Self::app), and is required like that name. Defaults to the
+    /// URL's `env` parameter, then `LOCK_ENV`.
     pub fn environment(mut self, environment: &str) -> Self {
         self.environment = set(environment);
         self
@@ -204,6 +210,17 @@ impl LockManagerBuilder {
     /// from waiting for other managers.
     pub fn wait_at_exit(mut self, waits: bool) -> Self {
         self.wait_at_exit = Some(waits);
+        self
+    }
+
+    /// Sets whether calls with `on_interrupted = "refuse"` need a Redis that
+    /// [keeps its data](crate::guide::redis#durability). Defaults to `true`.
+    ///
+    /// Such a call fails before its function starts if a master evicts keys, or has no append-only
+    /// file. Set `false` only if your provider is durable in another way, or if you accept that
+    /// **a retry pays again after Redis has lost a result**.
+    pub fn check_durability(mut self, checks: bool) -> Self {
+        self.check_durability = Some(checks);
         self
     }
 
@@ -312,7 +329,8 @@ impl LockManagerBuilder {
     ///
     /// # Errors
     ///
-    /// [`ConfigError`] if a setting is invalid. The message names the setting.
+    /// [`ConfigError`] if a setting is invalid, or `app` or `env` is missing. The message names the
+    /// setting.
     pub fn build(self) -> Result<LockManager, ConfigError> {
         self.build_with(Watchdog::start)
     }
@@ -330,6 +348,7 @@ impl LockManagerBuilder {
         let is_patient = self.storage.backend.is_none();
         let (Opened { backend, database }, url) = self.storage.open()?;
         let has_storage = url.as_ref().is_none_or(|url| url.scheme != NO_STORAGE);
+        let has_url = url.is_some();
         let (url_app, url_environment) = url.map_or((None, None), |url| (url.app, url.environment));
         let app = match (self.app, url_app) {
             (Some(app), _) => Some(("app", app)),
@@ -343,17 +362,28 @@ impl LockManagerBuilder {
                 variable("LOCK_ENV")?.map(|environment| ("variable LOCK_ENV", environment))
             }
         };
-        if !has_storage && (app.is_none() || environment.is_none()) {
+        let missing = match (&app, &environment) {
+            (None, None) => Some("`app` and no `env`"),
+            (None, Some(_)) => Some("`app`"),
+            (Some(_), None) => Some("`env`"),
+            (Some(_), Some(_)) => None,
+        };
+        if !has_storage && missing.is_some() {
             return Err(ConfigError::new(
                 "a manager without a backend requires `app` and `env`, which namespace its keys \
                  in the database: none://?app=billing&env=prod",
             ));
         }
         let naming = Naming::new(app, environment)?;
+        let capabilities = backend.capabilities();
+        if let Some(missing) = missing
+            && capabilities.across_processes
+        {
+            return Err(naming.refuse_missing(missing, has_url));
+        }
         let storage = backend.name();
         let database = database.as_deref().map(slipped::hide_password);
         telemetry::started(&storage, database.as_deref(), naming.prefix());
-        let capabilities = backend.capabilities();
         let longest = capabilities.longest_lease;
         if defaults.lease > longest {
             return Err(ConfigError::new(format!(
@@ -369,6 +399,8 @@ impl LockManagerBuilder {
             observer: Arc::new(Observer::new(storage, self.hook, warn_after, warn_queue)),
             direct: self.direct.unwrap_or(cfg!(panic = "unwind")),
             waits_at_exit: self.wait_at_exit.unwrap_or(true),
+            checks_durability: capabilities.across_processes
+                && self.check_durability.unwrap_or(true),
             is_patient,
             longest_lease: longest.min(LONGEST_LEASE),
         };

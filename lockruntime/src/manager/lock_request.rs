@@ -559,6 +559,12 @@ impl<'a> LockRequest<'a> {
         self
     }
 
+    /// Reports an `endless` call as stuck after this time, or after `warn_after` if that is longer.
+    pub(crate) fn stuck_after(mut self, time: Duration) -> Self {
+        self.options.stuck_after = Some(time);
+        self
+    }
+
     /// Returns the error of an invalid key or option, without a request to the backend.
     pub(crate) fn validate(&self) -> Result<(), LockError> {
         self.specs(Mode::Queue).map(drop)

@@ -193,18 +193,18 @@ impl LockManager {
         )
     }
 
-    /// Creates a manager from a [URL](crate::guide::settings#urls), such as `memory://`,
-    /// `redis://user:password@host:port/db`, `rediss://host` or `redis+unix:///path?db=0`.
+    /// Creates a manager from a [URL](crate::guide::settings#urls), such as
+    /// `redis://user:password@host:6379?app=billing&env=prod` or `memory://`.
     ///
     /// Programs only share locks if they have the same backend, database, `app=` and `env=`, so
-    /// give the same URL to all that change the same data. The two names default to `LOCK_APP` and
-    /// `LOCK_ENV`. The manager connects in the background, so a wrong address only returns an error
-    /// at the first call.
+    /// give the same URL to all that change the same data. Both names are required, except with
+    /// `memory://`, and default to `LOCK_APP` and `LOCK_ENV`. The manager connects in the
+    /// background, so a wrong address only returns an error at the first call.
     ///
     /// # Errors
     ///
-    /// [`ConfigError`] if the URL is invalid or unsupported. The message never contains the
-    /// password.
+    /// [`ConfigError`] if the URL is invalid or unsupported, or a name is missing. The message
+    /// never contains the password.
     pub fn from_url(url: &str) -> Result<Self, ConfigError> {
         Self::builder().url(url).build()
     }
@@ -216,7 +216,7 @@ impl LockManager {
     ///
     /// # Errors
     ///
-    /// [`ConfigError`] if `LOCK_URL` is missing, invalid or unsupported.
+    /// [`ConfigError`] if `LOCK_URL` is missing, invalid or unsupported, or a name is missing.
     pub fn from_env() -> Result<Self, ConfigError> {
         Self::builder().from_env().build()
     }

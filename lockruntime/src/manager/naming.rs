@@ -12,7 +12,7 @@ use crate::key::LockKey;
 use crate::lock_url::slipped;
 use crate::token::ProcessId;
 
-/// The defaults of `app` and `env`. They are constants, because all programs of one system must use the same names.
+/// The names of a manager that needs none. Stored data of a manager that was given none has them too.
 const DEFAULT_APP: &str = "app";
 const DEFAULT_ENVIRONMENT: &str = "prod";
 
@@ -53,6 +53,28 @@ impl Naming {
             process_name: process_name.into(),
             process_id: std::process::id(),
         })
+    }
+
+    /// The error for a manager that shares its keys, and lacks the names in `missing`. It shows the
+    /// pair under which this configuration stores its data, because another pair would split the
+    /// locks of a running service, and lose its results.
+    pub(crate) fn refuse_missing(&self, missing: &str, has_url: bool) -> ConfigError {
+        let mut names = self.prefix.split(':').skip(1);
+        let app = names.next().unwrap_or_default();
+        let environment = names.next().unwrap_or_default();
+        let how = if has_url {
+            "Add them to the URL, as in ?app=billing&env=staging, or set LOCK_APP and LOCK_ENV"
+        } else {
+            "Call the builder's .app(\"billing\").environment(\"staging\"), or set LOCK_APP and \
+             LOCK_ENV; names in the URL of a client or of `backend_from_url` don't count"
+        };
+        ConfigError::new(format!(
+            "the lock manager has no {missing}. Both names are part of every key, so that no other \
+             service or environment gets this one's locks and results. {how}. If this \
+             configuration is already in use, its data is stored under \
+             app={app}&env={environment}: keep exactly that pair in production, and give only the \
+             other environments a new env"
+        ))
     }
 
     /// The prefix of all records' keys.

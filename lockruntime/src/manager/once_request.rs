@@ -9,7 +9,7 @@ use crate::call::once::{OnceOutput, Storable, replay, stored};
 use crate::call::run;
 use crate::error::LockError;
 use crate::options::{Mode, OnInterrupted};
-use crate::stored::{OnceCall, OnceOptions};
+use crate::stored::{Function, OnceCall, OnceOptions};
 
 /// A request to run a function once per key, created by [`LockRequest::once`].
 ///
@@ -126,6 +126,7 @@ impl<'a> OnceRequest<'a> {
     /// The key is a period of `every`.
     pub(crate) fn for_period(mut self) -> Self {
         self.options.takes_effects = false;
+        self.options.function = Function::JOB;
         self
     }
 

@@ -118,8 +118,10 @@ impl LockManager {
             max_waiters: options.max_waiters.or(default_max_waiters),
             max_hold: options.max_hold,
             min_hold,
+            stuck_after: options.stuck_after,
             once: None,
             marks: false,
+            is_transaction: false,
             has_own_log: options.has_own_log,
         })
     }

@@ -42,7 +42,8 @@ const OTHER_FORMS: [(&str, &str); 2] = [
 ///
 /// Use this to wrap a built-in backend in your own. Give each backend to only one manager.
 ///
-/// A backend doesn't know the URL's `app` and `env`, so set them on the manager's builder.
+/// A backend doesn't know the URL's `app` and `env`, so set them on the manager's builder, which
+/// fails without them.
 ///
 /// # Errors
 ///
@@ -88,7 +89,7 @@ impl Storage {
         match (self.given()?, self.url.take().transpose()?) {
             (Some(_), Some(_)) => Err(ConfigError::new("set either a backend or a URL, not both")),
             (None, None) => Err(ConfigError::new(
-                "a manager needs a backend or a URL, such as redis://host:6379, postgres://user@host/database or memory://",
+                "a manager needs a backend or a URL, such as redis://host:6379?app=billing&env=prod, postgres://user@host/database?app=billing&env=prod or memory://",
             )),
             (Some(_), None) if self.sentinel_credentials.is_some() => Err(ConfigError::new(
                 "sentinel_credentials requires a redis+sentinel:// URL",

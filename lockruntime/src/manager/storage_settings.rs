@@ -56,7 +56,7 @@ impl LockManagerBuilder {
     ///     Ok(Credentials::new("payments", token).valid_for(Duration::from_secs(15 * 60)))
     /// }
     ///
-    /// let url = "memory://"; // rediss://host:6379
+    /// let url = "memory://"; // rediss://host:6379?app=payments&env=prod
     /// let locks = LockManager::builder().url(url).credentials(credentials).build()?;
     /// # Ok::<(), lockruntime::ConfigError>(())
     /// ```
@@ -123,8 +123,9 @@ impl LockManagerBuilder {
     pub fn from_env(mut self) -> Self {
         let not_set = || {
             ConfigError::new(
-                "LOCK_URL is not set or is empty; set it to redis://host:6379 or \
-                 postgres://user@host/database, or to memory:// for a single process",
+                "LOCK_URL is not set or is empty; set it to redis://host:6379?app=billing&env=prod \
+                 or postgres://user@host/database?app=billing&env=prod, with your own names, or to \
+                 memory:// for a single process",
             )
         };
         self.storage.url_of = Some("LOCK_URL");
@@ -172,15 +173,15 @@ impl super::LockManager {
     /// connects to.
     ///
     /// The manager copies the client's address, user, database, protocol and TLS settings, and
-    /// opens its own connections. `LOCK_APP` and `LOCK_ENV` work as in
-    /// [`from_env`](Self::from_env).
+    /// opens its own connections. It needs `LOCK_APP` and `LOCK_ENV`. To give those names in your
+    /// code, use the builder's [`client`](LockManagerBuilder::client).
     ///
     /// If the client uses TLS, you must install a process-wide rustls crypto provider, or every
     /// call returns an error.
     ///
     /// # Errors
     ///
-    /// [`ConfigError`] if the client's settings can't be used.
+    /// [`ConfigError`] if the client's settings can't be used, or a name is missing.
     #[cfg(feature = "redis")]
     pub fn from_client(client: &redis::Client) -> Result<Self, ConfigError> {
         Self::builder().client(client).build()
@@ -197,7 +198,7 @@ mod tests {
     fn a_lease_that_the_backend_does_not_give_is_refused_when_the_manager_is_built() {
         let build = |seconds| {
             LockManager::builder()
-                .url("redlock://127.0.0.1:1,127.0.0.1:2,127.0.0.1:3")
+                .url("redlock://127.0.0.1:1,127.0.0.1:2,127.0.0.1:3?app=a&env=b")
                 .lease(Duration::from_secs(seconds))
                 .build()
         };

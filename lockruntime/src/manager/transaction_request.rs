@@ -188,13 +188,16 @@ pub(crate) struct Locked<D: Driver> {
 
 impl<D: Driver> Locked<D> {
     pub(crate) async fn run<R>(
-        self,
+        mut self,
         plan: Plan<R>,
         function: impl AsyncFnOnce(&mut D::Tx<'_>) -> R,
     ) -> Result<R, LockError> {
         let (first, _) = self.specs.first();
         // before the call waits for its lock, because an outer transaction would stay open meanwhile
         first.map_or(Ok(()), transaction::check)?;
+        if let CallSpecs::One(spec) = &mut self.specs {
+            spec.is_transaction = true;
+        }
         let (progress, database) = (Progress::default(), self.database);
         let transaction = Box::pin(async {
             let lock = nesting::current().expect("it is first polled under its lock");

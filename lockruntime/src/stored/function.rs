@@ -15,6 +15,8 @@ use std::sync::OnceLock;
 
 use sha2::{Digest, Sha256};
 
+use super::OnceOptions;
+
 /// The length of the line with the hashes.
 const BITS: usize = 64;
 /// The line of a function whose hashes are unknown. No result has it, so it marks a claim.
@@ -42,6 +44,28 @@ struct Called {
 }
 
 impl Function {
+    /// Every scheduled job. No function of Rust can have this name.
+    pub(crate) const JOB: Self = Self {
+        name: "scheduled-job",
+        of_type: 0,
+        path: 0,
+    };
+
+    /// Whether a job has found the result of a user's call, or a user's call that of a job. Names
+    /// alone miss the calls without the attribute, which have none.
+    pub(crate) fn is_job_mixed_up(call: &OnceOptions, result: &[u8]) -> bool {
+        let header = result.split(|byte| *byte == b'\n').next();
+        let header = header.unwrap_or_default();
+        let is_of_job = header.strip_suffix(b" ") == Some(Self::JOB.name.as_bytes());
+        if call.function == Self::JOB {
+            // A period that an older version has stored has neither a name nor a fingerprint.
+            !is_of_job && header != b" "
+        } else {
+            // An operator's call takes no effects, and reads every result.
+            is_of_job && call.takes_effects
+        }
+    }
+
     /// An annotated function. `closure` is the compiler's name for the type of a closure inside it.
     pub(crate) fn called(name: &'static str, closure: &'static str) -> Self {
         let mut place = &CALLED;

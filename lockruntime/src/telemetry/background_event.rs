@@ -9,7 +9,7 @@ use crate::token::FencingToken;
 pub(crate) enum BackgroundEvent<'a> {
     /// The loop has ended, because it can never work.
     Refused(&'a ConfigError),
-    /// Another loop of the manager has the same key, but another schedule or none.
+    /// A job skips a period, because another function has stored its result under that key.
     KeyShared,
     /// The work didn't start, because its lock failed.
     NotLocked(&'a LockError),

@@ -227,6 +227,10 @@ impl Backend for FaultyBackend {
         self.call(INSPECTION, |inner| inner.health())
     }
 
+    fn check_durability(&self) -> BoxFuture<Result<(), BackendError>> {
+        self.inner.check_durability()
+    }
+
     fn migrate(&self) -> BoxFuture<Result<usize, BackendError>> {
         self.inner.migrate()
     }

@@ -6,6 +6,7 @@ use super::Database;
 use super::driver::Driver;
 use super::fenced::{Decision, FencedTransaction, Returned};
 use super::outcome::{Progress, TxOutcome};
+use crate::call::durability;
 use crate::call::nesting;
 use crate::call::once::{self, Format};
 use crate::clock;
@@ -82,6 +83,9 @@ impl<R> Plan<R> {
         let (mut mark, mut result) = (None, None);
         // This comes after the rows are read, so that a committed result wins over the mark of an interrupted attempt.
         let begin = || {
+            if once.is_some() {
+                durability::require(lock)?;
+            }
             mark = once.cloned().map(once::Attempt::begin).transpose()?;
             Ok(())
         };

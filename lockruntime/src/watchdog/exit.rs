@@ -324,6 +324,7 @@ mod tests {
             observer: Arc::default(),
             direct: false,
             waits_at_exit: true,
+            checks_durability: false,
             is_patient: false,
             longest_lease: Duration::MAX,
         };

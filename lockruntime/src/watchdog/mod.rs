@@ -30,6 +30,7 @@
 
 mod caller;
 mod drain;
+mod durability;
 mod exit;
 mod key_queue;
 mod loss_line;
@@ -59,6 +60,7 @@ use crate::telemetry::{self, CallSite, Observer};
 use crate::timing::Timing;
 use crate::token::{OwnerToken, ProcessId};
 use drain::Drain;
+use durability::Durability;
 pub(crate) use exit::{CallWithoutLease, is_watchdog_thread};
 use shared::Shared;
 use table::{Changed, TableState};
@@ -75,6 +77,8 @@ pub(crate) struct Settings {
     /// Whether callers may send requests over connections of their own runtimes.
     pub(crate) direct: bool,
     pub(crate) waits_at_exit: bool,
+    /// Whether calls that refuse need a backend that keeps its data.
+    pub(crate) checks_durability: bool,
     /// Whether requests wait for late replies. Those of a custom backend don't.
     pub(crate) is_patient: bool,
     /// The longest lease that the backend supports.
@@ -90,6 +94,7 @@ struct WatchdogInner {
     shared: Arc<Shared>,
     origin: Origin,
     drain: Drain,
+    durability: Durability,
     is_shutting_down: AtomicBool,
     /// For a thread that starts on demand. It has the thread until then.
     unstarted: Option<Box<Mutex<Option<Thread>>>>,
@@ -98,6 +103,7 @@ struct WatchdogInner {
 impl WatchdogInner {
     fn new(backend: Arc<dyn Backend>, settings: Settings) -> (Self, Thread) {
         let (inbox, messages) = mpsc::unbounded_channel();
+        let durability = Durability::new(settings.checks_durability);
         let shared = Arc::new(Shared::new(settings, &*backend));
         let thread = Thread::new(backend, Arc::clone(&shared), messages, inbox.downgrade());
         let inner = Self {
@@ -105,6 +111,7 @@ impl WatchdogInner {
             shared,
             origin: Origin::here(),
             drain: Drain::default(),
+            durability,
             is_shutting_down: AtomicBool::new(false),
             unstarted: None,
         };
@@ -119,6 +126,7 @@ impl Drop for WatchdogInner {
         if self.origin.is_inherited() {
             std::mem::forget((self.inbox.clone(), Arc::clone(&self.shared)));
             std::mem::forget(self.unstarted.take());
+            std::mem::forget(self.durability.clone());
         }
     }
 }

@@ -373,11 +373,13 @@ pub fn lock_url(credentials: &str, address: &str) -> String {
     format!("redis://{credentials}{address}?app={APP}&env={ENVIRONMENT}")
 }
 
-/// A builder of lock managers with the tests' timings.
+/// A builder of lock managers with the tests' timings. Most servers of the tests have no
+/// append-only file, so it doesn't check for one.
 pub fn manager_builder(url: &str) -> LockManagerBuilder {
     logs::listen();
     LockManager::builder()
         .url(url)
+        .check_durability(false)
         .lease(timing::lease())
         .heartbeat(timing::heartbeat())
         .presence_timeout(timing::presence())

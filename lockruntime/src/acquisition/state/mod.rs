@@ -332,7 +332,8 @@ impl State {
             Phase::Granted { .. } | Phase::Leaving(_) | Phase::Done(_) => return None,
         };
         let time = now.since(since);
-        (time >= warn_after && !acquisition.spec.holder.endless).then_some((what, time))
+        let is_stuck = acquisition.spec.is_stuck(time, warn_after);
+        is_stuck.then_some((what, time))
     }
 
     /// Whether the request that was sent at `sent` still has no reply.

@@ -172,17 +172,7 @@ impl Server {
 
     /// Keeps the protection of a new connection, and warns when it begins to fall short.
     fn note(&self, protection: &'static str, problem: Option<String>) {
-        let gssapi = self.wishes.gssapi.then(|| {
-            format!(
-                "the URL sets gssencmode=require, but GSSAPI isn't supported (encryption: \
-                 {protection}); use sslmode=verify-full instead"
-            )
-        });
-        let finding = problem
-            .into_iter()
-            .chain(gssapi)
-            .reduce(|one, other| format!("{one}; {other}"));
-        let finding = finding.map(Finding::other);
+        let finding = problem.map(Finding::other);
         let before = lock(&self.protection).replace((clock::now(), (protection, finding.clone())));
         if let Some(finding) = &finding
             && before.is_none_or(|(_, (_, finding))| finding.is_none())

@@ -71,6 +71,7 @@ mod sweep;
 mod tls;
 mod url;
 mod value;
+mod variables;
 
 use std::fmt;
 use std::sync::Arc;

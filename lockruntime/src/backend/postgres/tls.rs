@@ -12,6 +12,7 @@ use tokio::net::TcpStream;
 use tokio_postgres::tls::{ChannelBinding, TlsConnect, TlsStream};
 
 use super::url::{SslMode, TlsParameters};
+use super::variables;
 use crate::error::ConfigError;
 use crate::tls::{Certificate, Scrutiny, TlsFiles, TlsSettings, Trust};
 
@@ -22,7 +23,6 @@ pub(super) const OTHER_PROTOCOL: &str = "the reply isn't in the PostgreSQL proto
 pub(super) struct Wishes {
     pub(super) mode: SslMode,
     pub(super) tls_1_3: bool,
-    pub(super) gssapi: bool,
 }
 
 /// The wishes, and the certificates unless TLS is disabled. `given`: those of the builder.
@@ -48,10 +48,20 @@ pub(super) fn trust(
             "the lock URL's ssl parameter is stricter than its sslmode; remove one of them",
         );
     }
+    let (mode, variable_root) = match given {
+        Some(_) => (mode, None),
+        None => variables::strengthen(url, mode, &variables::read)?,
+    };
+    let root_name = match variable_root {
+        Some(_) => "PGSSLROOTCERT",
+        None => "sslrootcert",
+    };
+    let has_files = has_files || variable_root.is_some();
+    let root = variable_root.or_else(|| url.root.clone());
+    let of_system = root.as_deref() == Some("system");
     let wishes = Wishes {
         mode,
         tls_1_3: url.tls_1_3,
-        gssapi: url.gssapi,
     };
     if given.is_some() && (has_files || mode == SslMode::Disable) {
         return wrong(
@@ -64,9 +74,9 @@ pub(super) fn trust(
         return wrong("the lock URL must set both sslcert and sslkey, or neither");
     }
     let files = TlsFiles {
-        ca: url.root.clone().filter(|_| !of_system),
+        ca: root.filter(|_| !of_system),
         client: url.certificate.clone().zip(url.key.clone()),
-        names: ["sslrootcert", "sslcert", "sslkey"],
+        names: [root_name, "sslcert", "sslkey"],
     };
     let settings = given.cloned().map_or_else(|| files.read(), Ok)?;
     let scrutiny = if mode == SslMode::VerifyFull {

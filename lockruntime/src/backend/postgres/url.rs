@@ -47,8 +47,8 @@ pub(super) struct TlsParameters {
     /// From `ssl`, which other clients have instead of `sslmode`.
     pub(super) switch: Option<SslMode>,
     pub(super) tls_1_3: bool,
-    /// From `gssencmode=require`.
-    pub(super) gssapi: bool,
+    /// Whether the URL has a `gssencmode`, which then overrides `PGGSSENCMODE`.
+    pub(super) declines_gssapi: bool,
     pub(super) root: Option<String>,
     pub(super) certificate: Option<String>,
     pub(super) key: Option<String>,
@@ -156,7 +156,15 @@ impl Location {
                     location.schema = Some(slipped::hide_password(&value).into_owned());
                 }
                 name if parameters::is_ignored(name, &value) => {}
-                "gssencmode" => location.tls.gssapi = value == "require",
+                "gssencmode" if matches!(&*value, "disable" | "prefer") => {
+                    location.tls.declines_gssapi = true;
+                }
+                "gssencmode" => {
+                    return Err(wrong(
+                        "gssencmode must be disable or prefer, because GSSAPI encryption isn't \
+                         supported; to require encryption, replace it with sslmode=verify-full",
+                    ));
+                }
                 name if !KNOWN.contains(&name) => {
                     return Err(match parameters::instead_of(name) {
                         Some(cure) => wrong(&format!("{name} isn't supported; {cure}")),
@@ -281,7 +289,7 @@ fn decoded(text: &str) -> Result<String, ConfigError> {
     })
 }
 
-fn ssl_mode(mode: &str) -> Result<SslMode, ConfigError> {
+pub(super) fn ssl_mode(mode: &str) -> Result<SslMode, ConfigError> {
     Ok(match mode {
         "disable" => SslMode::Disable,
         "allow" => SslMode::Allow,

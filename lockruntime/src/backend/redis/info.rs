@@ -20,20 +20,16 @@ pub(super) fn field<'a>(text: &'a str, name: &str) -> Option<&'a str> {
         .map(str::trim)
 }
 
-/// The server's `run_id`, and for how long it has had its data, if it may have forgotten locks before: it has no append-only file, or was a
-/// replica.
-pub(super) fn run(text: &str) -> (String, Option<Duration>) {
-    let run = field(text, "run_id").unwrap_or_default().to_owned();
-    let uptime = field(text, "uptime_in_seconds").and_then(|seconds| seconds.parse().ok());
-    let forgets = field(text, "aof_enabled") == Some("0");
-    // not all zeros: it was promoted, nobody knows when
+/// The server's `run_id`, and for how long it has had its data. It may have forgotten locks before,
+/// even with an append-only file, whose end a crash can cut off.
+pub(super) fn run(text: &str) -> Option<(String, Duration)> {
+    let run = field(text, "run_id").filter(|run| !run.is_empty())?;
+    // An id that isn't all zeros shows a promotion, and nobody knows when that was.
     let before = field(text, "master_replid2").unwrap_or_default();
-    let had_data = if before.bytes().any(|digit| digit != b'0') {
-        Some(0)
-    } else {
-        uptime.filter(|_| forgets)
-    };
-    (run, had_data.map(Duration::from_secs))
+    let was_promoted = before.bytes().any(|digit| digit != b'0');
+    let uptime = field(text, "uptime_in_seconds").and_then(|seconds| seconds.parse().ok());
+    let had_data = if was_promoted { 0 } else { uptime.unwrap_or(0) };
+    Some((run.to_owned(), Duration::from_secs(had_data)))
 }
 
 /// Checks version, role and memory.
@@ -91,13 +87,6 @@ pub(super) fn missing(reason: &str) -> Finding {
     }
 }
 
-/// Whether this finding says that `INFO` can't be read at all.
-#[cfg(feature = "quorum")]
-pub(super) fn is_missing(finding: &Finding) -> bool {
-    matches!(finding, Finding::Unchecked { .. })
-        || matches!(finding, Finding::NotChecked { what, .. } if what == EVERYTHING)
-}
-
 /// `None` if the version doesn't begin with two numbers.
 fn numbers(version: &str) -> Option<[u32; 3]> {
     let mut numbers = version.split('.').map(|number| number.parse().ok());
@@ -130,15 +119,14 @@ mod tests {
 
     #[test]
     fn a_server_that_may_have_forgotten_locks_is_known() {
-        for (aof, before, expected) in [(0, "000", Some(7)), (1, "000", None), (1, "0a0", Some(0))]
-        {
+        for (aof, before, expected) in [(0, "000", 7), (1, "000", 7), (1, "0a0", 0)] {
             let text = format!(
                 "run_id:ab\r\nuptime_in_seconds:7\r\naof_enabled:{aof}\r\nmaster_replid2:{before}\r\n"
             );
-            let expected = expected.map(Duration::from_secs);
-            assert_eq!(run(&text), ("ab".to_owned(), expected), "{text}");
+            let expected = Duration::from_secs(expected);
+            assert_eq!(run(&text), Some(("ab".to_owned(), expected)), "{text}");
         }
-        assert_eq!(run(""), (String::new(), None));
+        assert_eq!(run(""), None);
     }
 
     #[test]

@@ -4,6 +4,7 @@ mod arguments;
 mod batches;
 mod caller_connection;
 mod connect;
+mod durability;
 mod export;
 #[cfg(fuzzing)]
 pub(crate) mod fuzzing;
@@ -508,6 +509,11 @@ impl Backend for RedisBackend {
     fn health(&self) -> BoxFuture<Result<Health, BackendError>> {
         let shared = Arc::clone(&self.shared);
         Box::pin(async move { shared.health().await })
+    }
+
+    fn check_durability(&self) -> BoxFuture<Result<(), BackendError>> {
+        let shared = Arc::clone(&self.shared);
+        Box::pin(async move { durability::check(&shared.topology).await })
     }
 
     fn list(&self, listing: Listing) -> BoxFuture<Result<Inventory, BackendError>> {

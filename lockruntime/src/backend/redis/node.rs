@@ -194,7 +194,7 @@ impl Node {
         }
     }
 
-    /// The `run_id` of the connected server. It is empty if the server doesn't tell it.
+    /// The `run_id` of the connected server.
     pub(crate) fn run_id(&self) -> Option<String> {
         let connection = self.backend.shared.topology.single()?.current()?;
         Some(connection.run.0.clone())

@@ -114,13 +114,29 @@ impl RedisShared {
         tried
     }
 
+    /// Adds what would be wrong with a replica after its promotion to the error that it is one.
+    async fn add_replica_problems(&self, error: BackendError) -> BackendError {
+        let findings = self.topology.health().await.unwrap_or_default().findings;
+        let is_problem = |finding: &&Finding| matches!(finding, Finding::Other { .. });
+        match findings.iter().find(is_problem) {
+            Some(problem) => BackendError::new(error.kind(), format!("{error}. Also, {problem}")),
+            None => error,
+        }
+    }
+
     /// Checks each server that has locks.
     pub(super) async fn server_info(
         self: &Arc<Self>,
         listing: &Listing,
     ) -> Result<Vec<ServerInfo>, BackendError> {
         let mut servers = Vec::new();
-        for (address, connection) in self.topology.connections(CONNECT_LIMIT).await? {
+        let masters = match self.topology.connections(CONNECT_LIMIT).await {
+            Err(error) if error.kind() == BackendErrorKind::ReadOnly => {
+                return Err(self.add_replica_problems(error).await);
+            }
+            masters => masters?,
+        };
+        for (address, connection) in masters {
             servers.push(match connection {
                 Ok(connection) => {
                     let mut info = server_info::collect(&connection, listing).await;

@@ -114,6 +114,16 @@ impl RightsCheck {
         let missing = self.missing.get_or_insert_with(none);
         missing.add(command, error_text);
     }
+
+    /// Adds `INFO`, for a node of a quorum that has refused it, or whose reply has no `run_id`.
+    pub(super) fn add_missing_info(&mut self, error_text: Option<&str>, channel: &str) {
+        let none = || Missing::new(prefix_of(channel));
+        let missing = self.missing.get_or_insert_with(none);
+        match error_text {
+            Some(error_text) => missing.add("info", error_text),
+            None => missing.commands.push("INFO with run_id".to_owned()),
+        }
+    }
 }
 
 /// The two requests of the check: one calls a script by hash, the other runs the check's script.
@@ -226,7 +236,7 @@ fn wake_right(prefix: &str) -> String {
 fn acl_line(prefix: &str) -> String {
     format!(
         "{} {} +eval +evalsha +time +exists +get +getrange +set +pttl +pexpire +pexpireat +del +zadd +zcard +zrange +zrank +zrem +zremrangebyscore \
-         +zscore +hset +hget +hdel +publish +subscribe",
+         +zscore +hset +hget +hdel +publish +subscribe +info",
         keys_right(prefix),
         wake_right(prefix)
     )

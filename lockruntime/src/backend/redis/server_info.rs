@@ -18,6 +18,8 @@ const LIMIT: Duration = Duration::from_secs(1);
 const SKEW: Duration = Duration::from_secs(2);
 /// In seconds. A replica that lags more lacks the latest locks.
 const LAG: u64 = 2;
+const REFUSALS: &str = "Until then, calls with on_interrupted = \"refuse\" fail, unless their manager \
+                        has check_durability(false)";
 /// How many times the round trip is measured.
 const PINGS: u32 = 5;
 
@@ -119,7 +121,8 @@ fn add_info(info: &mut ServerInfo, text: &str) {
              maxmemory, or free some memory"
         ))
     });
-    add("memory", MEMORY, (evicts.or(full.as_ref()), Warning), usage);
+    let evicts = evicts.map(|evicts| Finding::other(format!("{evicts}. {REFUSALS}")));
+    add("memory", MEMORY, (evicts.or(full).as_ref(), Warning), usage);
     match field("aof_enabled") {
         "" => info.add("persistence", Unknown, "INFO doesn't show aof_enabled"),
         enabled => persistence(
@@ -157,7 +160,7 @@ fn persistence(info: &mut ServerInfo, append_only: bool, saved: &str, appended: 
                  marks of `once` since its last snapshot, so a retry may pay again. To keep them, \
                  run CONFIG SET appendonly yes, and for payments CONFIG SET appendfsync always, \
                  and then add those settings to the configuration file (changing only the file \
-                 can lose all data at the next restart)"
+                 can lose all data at the next restart). {REFUSALS}"
             ),
         );
     }

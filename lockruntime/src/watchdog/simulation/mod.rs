@@ -664,6 +664,8 @@ impl World {
             inner: self.rng.random_range(0..3) == 0,
             marks: once,
             has_own_log: false,
+            is_transaction: false,
+            stuck_after: None,
             on_lost: OnLost::Cancel,
             wait,
             max_waiters: (self.rng.random_range(0..5) == 0).then_some(2),

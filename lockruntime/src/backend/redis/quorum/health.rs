@@ -10,7 +10,7 @@ use super::round::Round;
 use super::tally::{Tally, majority};
 use super::votes::not_counted;
 use super::{FORGETS, Quorum, QuorumBackend, SNAPSHOT};
-use crate::backend::redis::{Node, info, trial};
+use crate::backend::redis::{Node, trial};
 use crate::backend::{Backend, BackendError, CheckState, Listing, ServerInfo};
 use crate::clock;
 use crate::health::{Finding, Health};
@@ -31,9 +31,6 @@ impl Quorum {
             let mut found = tally.count(node, reply).unwrap_or_default();
             if failed.is_none() && !found.findings.iter().any(Finding::is_fatal) {
                 working.push(node);
-            }
-            if failed.is_none() && !found.findings.iter().any(info::is_missing) {
-                found.findings.extend(self.check_run_id(node));
             }
             found.findings.extend(failed);
             results.push((node, found));
@@ -91,12 +88,6 @@ impl Quorum {
             )],
         };
         let mut servers: Vec<_> = self.nodes.iter().enumerate().flat_map(info).collect();
-        for (node, server) in servers.iter_mut().enumerate() {
-            let has_info = server.checks.iter().any(|check| check.topic == "version");
-            if has_info && let Some(finding) = self.check_run_id(node) {
-                server.add("restarts", CheckState::Unknown, finding.to_string());
-            }
-        }
         let failure = self
             .try_lock()
             .await
@@ -126,19 +117,6 @@ impl Quorum {
         servers
     }
 
-    /// The finding for a connected node without a `run_id`, which alone reveals a restart from a
-    /// snapshot (rule S6 of [`quorum`](super)).
-    fn check_run_id(&self, node: usize) -> Option<Finding> {
-        let run_id = self.nodes.get(node)?.run_id()?;
-        run_id.is_empty().then(|| {
-            Finding::not_checked(
-                format!("restarts of {}", self.name_of(node)),
-                "INFO doesn't show run_id, so the quorum doesn't notice if this master loses locks \
-                 by loading a snapshot; always start it without its data",
-            )
-        })
-    }
-
     /// Runs forever, and logs one line for each pair of addresses that lead to the same server.
     /// Such a pair can keep calls from getting a majority, and they wait instead of failing, so no
     /// error would tell the operator.
@@ -162,7 +140,7 @@ impl Quorum {
         let mut names = BTreeMap::new();
         let mut duplicates = Vec::new();
         for (index, node) in self.nodes.iter().enumerate() {
-            let Some(run_id) = node.run_id().filter(|run_id| !run_id.is_empty()) else {
+            let Some(run_id) = node.run_id() else {
                 continue;
             };
             let name = node.name();

@@ -33,7 +33,7 @@
 //! | S3 | Until its call has left, a cleanup names one attempt's token. Cleanups are repeated and can be late, so one that only named the ticket could delete the winning vote of a later attempt | `attempt.rs` |
 //! | S4 | Short votes need a second round, which sets the whole lease on a majority before the function starts | `acquire.rs` |
 //! | S5 | A lease counts from when its request was sent, and a renewal needs a majority | `acquisition/lease.rs`, `renew.rs` |
-//! | S6 | A node that lost its data neither votes nor takes a copy until the longest lease has passed, counted from the first request that finds it so. Otherwise it could form a second majority with the nodes that never had the lock | `prelude.lua` |
+//! | S6 | A node that has restarted or lost its data neither votes nor takes a copy until the longest lease has passed, counted from the first request that finds it so. Otherwise it could form a second majority with the nodes that never had the lock | `prelude.lua` |
 //! | S7 | Tokens follow the nodes' clocks, which stand in for a counter that is lost or has expired | `clocks.rs` |
 //! | S8 | A copy only goes to a node on which the lock is free, and no request ever lowers a counter | `keep.lua`, `acquire.lua` |
 
@@ -100,10 +100,9 @@ const SNAPSHOT: Duration = Duration::from_secs(1);
 
 /// A backend that locks on a majority of independent masters (Redlock).
 ///
-/// Locks stay exclusive as long as only a minority of the masters fails. If a master loses its
-/// data, it doesn't count toward a majority for 62 s. To notice that, the manager needs the
-/// permission `+info`, and a master with an append-only file needs `appendfsync always`. Callers get
-/// the lock in roughly FIFO order.
+/// Locks stay exclusive as long as only a minority of the masters fails. If a master restarts or
+/// loses its data, it doesn't count toward a majority for 62 s. To notice that, the manager needs
+/// the permission `+info`. Callers get the lock in roughly FIFO order.
 pub struct QuorumBackend {
     shared: Arc<Quorum>,
 }

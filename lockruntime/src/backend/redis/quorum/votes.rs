@@ -207,8 +207,8 @@ pub(super) fn not_counted(left: Duration) -> BackendError {
     BackendError::new(
         BackendErrorKind::NotReady,
         format!(
-            "this master started without its data, or from a snapshot, and may have lost a lock; \
-             it rejoins the quorum in {} s",
+            "this master has restarted or lost its data, and may have lost a lock; it \
+             rejoins the quorum in {} s",
             left.as_millis().div_ceil(1_000)
         ),
     )

@@ -20,7 +20,7 @@ use crate::backend::redis::connect::login::Session;
 use crate::backend::redis::connect::strict_proxy::StrictProxy;
 use crate::backend::redis::connect::subscriber::{self, Refused, Subscriber};
 use crate::backend::redis::connect::transport::Transport;
-use crate::backend::redis::{info, reply, rights, server_error};
+use crate::backend::redis::{durability, info, reply, rights, server_error};
 use crate::clock::{self, millis_up};
 use crate::health::Finding;
 
@@ -31,6 +31,16 @@ pub(super) struct Connected {
     pub(super) task: BoxFuture<'static, ()>,
     /// The address that it has reached; see [`Reached`](endpoint::Reached).
     pub(super) peer: Vec<SocketAddr>,
+}
+
+/// What a server tells about its current run. A quorum can't notice a restart without it.
+enum Run {
+    /// The server isn't a node of a quorum.
+    NotNeeded,
+    /// See [`info::run`].
+    Known(String, Duration),
+    /// It has the server's message, if that has refused `INFO`.
+    Hidden(Option<String>),
 }
 
 impl Supervisor {
@@ -138,6 +148,9 @@ impl Supervisor {
         if let Some((_, _, Some(refused))) = &wait {
             rights.add_missing("wait", refused, channel);
         }
+        if let Ok(Run::Hidden(refusal)) = &run {
+            rights.add_missing_info(refusal.as_deref(), channel);
+        }
         if let Some(missing) = rights.missing {
             return Err(Failure::Rights(missing));
         }
@@ -162,11 +175,15 @@ impl Supervisor {
         connection.clock.set(rights.now.unwrap_or(0), received);
         #[cfg(feature = "quorum")]
         connection.clock.bound(rights.now.unwrap_or(0), sent);
-        let (run, uptime) = run?;
-        let started = |uptime| connection.clock.now().saturating_sub(millis_up(uptime));
-        connection.run = (run, uptime.map_or(0, started));
+        if let Run::Known(run, uptime) = run? {
+            let started = connection.clock.now().saturating_sub(millis_up(uptime));
+            connection.run = (run, started);
+        }
         if rights.replica {
-            let health = health_check::query(&connection).await.unwrap_or_default();
+            let mut health = health_check::query(&connection).await.unwrap_or_default();
+            health
+                .findings
+                .extend(durability::check_replica(&connection).await);
             return Err(Failure::Replica(Box::new(health)));
         }
         Ok(Connected {
@@ -196,21 +213,26 @@ impl Supervisor {
         }
     }
 
-    /// See [`info::run`]. Only for a node of a quorum, and if the user may call `INFO`.
     async fn run_of(
         &self,
         connection: &MultiplexedConnection,
         proxy: &StrictProxy,
-    ) -> Result<(String, Option<Duration>), Failure> {
-        if !self.is_node || proxy.find().await.ok_or_else(|| self.source.no_reply())? {
-            return Ok(Default::default());
+    ) -> Result<Run, Failure> {
+        if !self.is_node {
+            return Ok(Run::NotNeeded);
+        }
+        if proxy.find().await.ok_or_else(|| self.source.no_reply())? {
+            return Ok(Run::Hidden(None));
         }
         match send(connection, &redis::cmd("INFO")).await {
             Ok(text) => {
                 let text = String::from_redis_value(text).unwrap_or_default();
-                Ok(info::run(&text))
+                let run = info::run(&text);
+                Ok(run.map_or(Run::Hidden(None), |(run, uptime)| Run::Known(run, uptime)))
             }
-            Err(error) if server_error::is_withheld(&error) => Ok(Default::default()),
+            Err(error) if server_error::is_withheld(&error) => {
+                Ok(Run::Hidden(server_error::message(&error)))
+            }
             Err(error) => Err(error.into()),
         }
     }

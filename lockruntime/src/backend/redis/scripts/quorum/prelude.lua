@@ -8,17 +8,15 @@ end
 
 -- For how many ms this node doesn't count yet, because it may have lost a lock. KEYS[6] is the marker: '<since when the node has its data,
 -- ms; 0 if it has never lost any> <run_id of the server, if it is known>'. Another run_id means that the server has restarted, perhaps with
--- an old snapshot.
--- `quarantine`: for how long a node that lost its data doesn't count. `run`: the server's run_id. `started`: when it started, or '0' if it
--- keeps its data.
+-- an old snapshot or a cut append-only file.
+-- `quarantine`: for how long a node that lost its data doesn't count. `run`: the server's run_id. `started`: when it started.
 local function quarantine_left(quarantine, run, started)
   local marker = redis.call('GET', KEYS[6])
   local stored, before = string.match(marker or '', '^(%d+) (%S*)$')
   if marker and not stored then error('FOREIGN ' .. KEYS[6] .. ' holds something that is not ours') end
-  if run == '' then run = before or '' end
   -- not later than now: somebody may have set the clock back
   local since = math.min(tonumber(stored or now), now)
-  if marker and before ~= '' and run ~= before then
+  if marker and run ~= before then
     -- a second earlier, so that it isn't taken for a node of a new quorum
     since = math.max(since, started - 1000)
   end
