@@ -7,7 +7,7 @@
 //!
 //! It uses this package's bank and demo, so copy `actix_service.rs` to start your own project.
 //!
-//! With `LOCK_URL=redis://…`, all copies of this program share their locks.
+//! With `LOCK_URL='redis://…?app=examples&env=dev'`, all copies of this program share their locks.
 //!
 //! These locks only keep requests from overlapping, so a retry calls the bank again. That is safe
 //! because each call sends an idempotency key. For a bank without those, see the example `boletos`.

@@ -1,7 +1,7 @@
 //! Locks in a Redis Cluster. Each lock is on the master of its slot.
 //!
 //! ```text
-//! LOCK_URL=redis+cluster://127.0.0.1:7000,127.0.0.1:7001 cargo run -p examples --features topologies --example cluster
+//! LOCK_URL='redis+cluster://127.0.0.1:7000,127.0.0.1:7001?app=examples&env=dev' cargo run -p examples --features topologies --example cluster
 //! ```
 
 use std::error::Error;
@@ -17,8 +17,9 @@ async fn pay(boleto: u64) -> Result<u64, LockError> {
 
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn Error>> {
-    let locks = LockManager::from_env()
-        .map_err(|error| format!("{error}; for a cluster: redis+cluster://host:6379,host:6379"))?;
+    let locks = LockManager::from_env().map_err(|error| {
+        format!("{error}; for a cluster: redis+cluster://host:6379,host:6379?app=examples&env=dev")
+    })?;
     locks.install()?;
     // thirty boletos, each twice, on all masters
     let payments = (0..60).map(|number| tokio::spawn(pay(number % 30)));

@@ -1,7 +1,7 @@
 //! Logs in with a token that expires, like those of AWS IAM, Entra ID and Google Cloud IAM. A lock is held while the tokens change.
 //!
 //! ```text
-//! LOCK_URL=redis://127.0.0.1:6379 LOCK_USER=payments TOKEN_COMMAND='cat /run/secrets/token' \
+//! LOCK_URL='redis://127.0.0.1:6379?app=examples&env=dev' LOCK_USER=payments TOKEN_COMMAND='cat /run/secrets/token' \
 //!     cargo run -p examples --example credentials
 //! ```
 //!

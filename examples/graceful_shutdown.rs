@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! cargo run -p examples --example graceful_shutdown
-//! LOCK_URL=redis://127.0.0.1:6379 cargo run -p examples --example graceful_shutdown
+//! LOCK_URL='redis://127.0.0.1:6379?app=examples&env=dev' cargo run -p examples --example graceful_shutdown
 //! ```
 //!
 //! Call `shutdown` when your service has to stop, for example upon SIGTERM as in the web examples. Give it less time than your supervisor gives

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! cargo run -p examples --example permits
-//! LOCK_URL=redis://127.0.0.1:6379 cargo run -p examples --example permits
+//! LOCK_URL='redis://127.0.0.1:6379?app=examples&env=dev' cargo run -p examples --example permits
 //! ```
 //!
 //! The scanner's licence allows two scans at a time. Six documents arrive at once: two are scanned, the others wait in the order of their

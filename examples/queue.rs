@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! cargo run -p examples --example queue
-//! LOCK_URL=redis://127.0.0.1:6379 cargo run -p examples --example queue
+//! LOCK_URL='redis://127.0.0.1:6379?app=examples&env=dev' cargo run -p examples --example queue
 //! ```
 
 use std::error::Error;

@@ -1,7 +1,7 @@
 //! Locks on a majority of independent masters. They work while a minority fails.
 //!
 //! ```text
-//! LOCK_URL=redlock://127.0.0.1:6379,127.0.0.1:6380,127.0.0.1:6381 \
+//! LOCK_URL='redlock://127.0.0.1:6379,127.0.0.1:6380,127.0.0.1:6381?app=examples&env=dev' \
 //!     cargo run -p examples --features topologies --example quorum
 //! ```
 //!
@@ -21,7 +21,9 @@ async fn pay(boleto: u64) -> Result<u64, LockError> {
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn Error>> {
     let locks = LockManager::from_env().map_err(|error| {
-        format!("{error}; for a quorum: redlock://host:6379,host:6379,host:6379")
+        format!(
+            "{error}; for a quorum: redlock://host:6379,host:6379,host:6379?app=examples&env=dev"
+        )
     })?;
     locks.install()?;
     let mut last = 0;

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! cargo run -p examples --example read_write
-//! LOCK_URL=redis://127.0.0.1:6379 cargo run -p examples --example read_write
+//! LOCK_URL='redis://127.0.0.1:6379?app=examples&env=dev' cargo run -p examples --example read_write
 //! ```
 //!
 //! A writer comes while three readers read. A reader that comes after the writer waits behind it, and reads the new list.

@@ -1,7 +1,7 @@
 //! Locks on the master that Sentinel names. A held lock survives a failover, because a replica has it.
 //!
 //! ```text
-//! LOCK_URL=redis+sentinel://127.0.0.1:26379,127.0.0.1:26380,127.0.0.1:26381/mymaster \
+//! LOCK_URL='redis+sentinel://127.0.0.1:26379,127.0.0.1:26380,127.0.0.1:26381/mymaster?app=examples&env=dev' \
 //!     cargo run -p examples --features topologies --example sentinel
 //! ```
 //!
@@ -15,7 +15,7 @@ use lockruntime::{LockError, LockManager};
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn Error>> {
     let url = std::env::var("LOCK_URL").map_err(
-        |_missing| "set LOCK_URL=redis+sentinel://host:26379,host:26379/mymaster and start again",
+        |_missing| "set LOCK_URL='redis+sentinel://host:26379,host:26379/mymaster?app=examples&env=dev' and start again",
     )?;
     // without this, a failover can lose a lock that was acquired in the last moment before it
     let locks = LockManager::builder()

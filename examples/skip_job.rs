@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! cargo run -p examples --example skip_job
-//! LOCK_URL=redis://127.0.0.1:6379 cargo run -p examples --example skip_job
+//! LOCK_URL='redis://127.0.0.1:6379?app=examples&env=dev' cargo run -p examples --example skip_job
 //! ```
 //!
 //! Without `LOCK_URL`, this example runs in virtual time.

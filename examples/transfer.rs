@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! cargo run -p examples --example transfer
-//! LOCK_URL=redis://127.0.0.1:6379 cargo run -p examples --example transfer
+//! LOCK_URL='redis://127.0.0.1:6379?app=examples&env=dev' cargo run -p examples --example transfer
 //! ```
 //!
 //! Anna sends money to Bruno while Bruno sends money to Anna. Each transfer locks both accounts. `lock_all` always takes the keys in the

@@ -9,7 +9,7 @@
 //!
 //! ```text
 //! cargo run -p examples --features boletos --example boletos -- --bank
-//! export BANK_URL=http://127.0.0.1:4000 LOCK_URL='redis://127.0.0.1:6379?app=boletos'
+//! export BANK_URL=http://127.0.0.1:4000 LOCK_URL='redis://127.0.0.1:6379?app=boletos&env=dev'
 //! cargo run -p examples --features boletos --example boletos_axum
 //! cargo run -p examples --features boletos,actix --example boletos_actix
 //! ```

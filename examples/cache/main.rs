@@ -6,7 +6,7 @@
 //! ```
 //!
 //! That needs no server. To use a real Redis, set `CACHE_URL` for the cache and `LOCK_URL` for the
-//! locks, for example both to `redis://127.0.0.1:6379`.
+//! locks, for example to `redis://127.0.0.1:6379` and `redis://127.0.0.1:6379?app=cache&env=dev`.
 
 #![expect(clippy::print_stdout, reason = "an example shows what it does")]
 

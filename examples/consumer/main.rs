@@ -1,7 +1,7 @@
 //! The guide's consumer on Redis Streams, which needs Redis 6.2. It runs until SIGTERM or Ctrl-C.
 //!
 //! ```text
-//! export BROKER_URL=redis://127.0.0.1:6379 LOCK_URL=redis://127.0.0.1:6379
+//! export BROKER_URL=redis://127.0.0.1:6379 LOCK_URL='redis://127.0.0.1:6379?app=examples&env=dev'
 //! cargo run -p examples --features consumer --example consumer
 //! redis-cli XADD orders '*' id 1 body 20      # shipped once, however often you send it
 //! redis-cli XADD orders '*' id 2 body oops    # parked in `orders:dead` after five deliveries

@@ -18,20 +18,25 @@ impl Urls {
     pub(crate) fn from_env_or_start() -> io::Result<Self> {
         let given = |name| env::var(name).ok().filter(|url| !url.is_empty());
         let mut servers = Vec::new();
-        let mut url = |name, start: fn(u16) -> io::Result<Server>, scheme| {
+        let mut url = |name, start: fn(u16) -> io::Result<Server>, scheme, query| {
             if let Some(url) = given(name) {
                 return Ok(url);
             }
             let port = Server::free_port()?;
             servers.push(start(port)?);
-            let url = format!("{scheme}127.0.0.1:{port}");
+            let url = format!("{scheme}127.0.0.1:{port}{query}");
             println!("started a temporary server: {name}={url}");
             io::Result::Ok(url)
         };
         let postgres = |port| Server::postgres(port, &[]);
         Ok(Self {
-            database: url("DATABASE_URL", postgres, "postgres://postgres@")?,
-            locks: url("LOCK_URL", Server::redis, "redis://")?,
+            database: url("DATABASE_URL", postgres, "postgres://postgres@", "")?,
+            locks: url(
+                "LOCK_URL",
+                Server::redis,
+                "redis://",
+                "?app=payments&env=demo",
+            )?,
             _servers: servers,
         })
     }

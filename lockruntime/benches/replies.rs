@@ -17,7 +17,10 @@ const RUNS: usize = 5;
 
 fn time_to_read(reply: &str) -> Result<Duration, Box<dyn Error>> {
     let listener = TcpListener::bind("127.0.0.1:0")?;
-    let _locks = LockManager::from_url(&format!("redis://{}", listener.local_addr()?))?;
+    let _locks = LockManager::from_url(&format!(
+        "redis://{}?app=app&env=prod",
+        listener.local_addr()?
+    ))?;
     let (mut stream, _) = listener.accept()?;
     let mut request = [0; 64];
     let mut next_request = |stream: &mut dyn Read| match stream.read(&mut request)? {

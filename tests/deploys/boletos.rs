@@ -195,7 +195,7 @@ async fn assert_each_boleto_is_paid_once(lock_url: String) {
 
 #[tokio::test]
 async fn each_boleto_ends_with_one_charge_and_one_receipt_on_redis() {
-    let redis = RedisServer::start();
+    let redis = RedisServer::start_durable();
     assert_each_boleto_is_paid_once(redis.url()).await;
 }
 
@@ -208,7 +208,7 @@ async fn each_boleto_ends_with_one_charge_and_one_receipt_on_postgres() {
 
 #[tokio::test]
 async fn without_start_effect_the_same_service_charges_twice() {
-    let redis = RedisServer::start();
+    let redis = RedisServer::start_durable();
     let site = Site::new(redis.url(), false).await;
     let mut instances = [site.start(0).await, site.start(1).await];
     site.pay_all(&mut instances).await;

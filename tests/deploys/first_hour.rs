@@ -68,7 +68,7 @@ impl Machine {
 #[tokio::test]
 async fn the_readme_takes_turns_then_pays_once_and_leaves_the_guide_its_own_keys() {
     let machine = Machine {
-        redis: RedisServer::start(),
+        redis: RedisServer::start_durable(),
         bank: FakeBank::start("127.0.0.1:0", Duration::ZERO)
             .await
             .unwrap(),

@@ -46,7 +46,7 @@ async fn one_instance_leads_until_its_last_handle_is_dropped() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_shutdown_lowers_the_flag_before_the_release_and_ends_every_wait() {
+async fn a_shutdown_lowers_the_flag_and_ends_every_wait_but_keeps_the_lock_for_the_handle() {
     let process = TestLocks::new();
     let mut leader = campaign(&process, "flag:deployed").await;
     let mut follower = campaign(&process, "flag:deployed").await;
@@ -61,11 +61,44 @@ async fn a_shutdown_lowers_the_flag_before_the_release_and_ends_every_wait() {
         assert_eq!(next_change(&mut leader).await, None);
         assert_eq!(next_change(&mut follower).await, None);
     }
+    sleep(BUDGET / 2).await;
+    assert!(!next.is_leader());
+    drop(leader);
     assert_eq!(next_change(&mut next).await, Some(true));
     assert_eq!(warnings("flag:deployed", ""), [""; 0]);
 
     let mut late = campaign(&process, "flag:deployed").await;
     assert_eq!(next_change(&mut late).await, None);
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_loop_over_changes_ends_a_deploy_at_once() {
+    let process = TestLocks::new();
+    let mut leadership = campaign(&process, "flag:followed").await;
+    let reader = tokio::spawn(async move {
+        let mut changes = Vec::new();
+        while let Some(is_leader) = leadership.changed().await {
+            changes.push(is_leader);
+        }
+        changes
+    });
+    sleep(SECOND).await;
+    let start = Instant::now();
+    process.manager().shutdown(BUDGET).await;
+    assert!(start.elapsed() < SECOND);
+    assert_eq!(reader.await.unwrap(), [true, false]);
+    assert_eq!(warnings("flag:followed", ""), [""; 0]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_handle_that_outlives_the_budget_loses_its_lock_and_is_told_to_resign() {
+    let process = TestLocks::new();
+    let _forgotten = campaign(&process, "flag:forgotten").await;
+    let mut next = campaign(&process.another_process(), "flag:forgotten").await;
+    process.manager().shutdown(BUDGET).await;
+    assert_eq!(warnings("flag:forgotten", "call its `resign`").len(), 1);
+    let change = tokio::time::timeout(SECOND, next.changed()).await;
+    assert_eq!(change, Ok(Some(true)));
 }
 
 #[tokio::test(start_paused = true)]
@@ -98,7 +131,7 @@ async fn a_lost_lock_lowers_the_flag_until_the_instance_leads_again() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_change_is_reported_once_even_if_the_flag_is_back_where_it_was() {
+async fn a_slow_reader_gets_false_between_two_terms() {
     let process = TestLocks::new();
     let mut leadership = campaign(&process, "flag:missed").await;
     process.cut();
@@ -108,6 +141,7 @@ async fn a_change_is_reported_once_even_if_the_flag_is_back_where_it_was() {
     assert_eq!(next_change(&mut leadership).await, Some(true));
     process.forget("flag:missed");
     sleep(SECOND * 40).await;
+    assert_eq!(leadership.changed().now_or_never(), Some(Some(false)));
     assert_eq!(leadership.changed().now_or_never(), Some(Some(true)));
     assert_eq!(leadership.changed().now_or_never(), None);
 }

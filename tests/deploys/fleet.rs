@@ -55,7 +55,7 @@ pub(crate) struct Fleet {
 
 impl Fleet {
     pub(crate) fn new(host: &'static str, second: Duration) -> Self {
-        let redis = RedisServer::start();
+        let redis = RedisServer::start_durable();
         let proxy = Proxy::before(&redis.address());
         let folder = Folder::new("fleet");
         File::create(folder.path().join("journal")).unwrap();

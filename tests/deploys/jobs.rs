@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, UNIX_EPOCH};
 
 use lockruntime::testing::TestLocks;
-use lockruntime::{JobRequest, JobRun, LockError, LockManager, distributed_lock};
+use lockruntime::{JobRequest, JobRun, LockError, LockManager, OnInterrupted, distributed_lock};
 use tests::logs;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep, timeout};
@@ -270,24 +270,33 @@ async fn a_run_that_loses_its_lock_tells_its_clones_to_stop_and_one_that_returns
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_manager_warns_if_one_key_has_two_schedules_or_a_job_and_a_leader() {
+async fn a_second_schedule_or_a_leader_on_a_jobs_key_is_refused() {
     logs::listen();
     let process = TestLocks::new();
     let locks = process.manager();
-    let start = async |job: JobRequest| {
-        let task = tokio::spawn(job.run(|_| ready(Ok::<_, Failure>(()))));
+    let run = |job: JobRequest| job.run(|_| ready(Ok::<_, Failure>(())));
+    let start = async |job| {
+        let task = tokio::spawn(run(job));
         sleep(SECOND).await;
         task.abort_handle()
     };
     let count = |key| warnings(key, "give each its own key").len();
+    let mut firsts = Vec::new();
     for key in ["job:offsets", "job:periods", "job:led", "job:fine"] {
-        start(locks.every(key, DAY)).await;
+        firsts.push(start(locks.every(key, DAY)).await);
     }
-    start(locks.every("job:offsets", DAY).offset(DAY / 3)).await;
-    start(locks.every("job:periods", DAY / 2)).await;
-    let _leadership = locks.leader("job:led").campaign().unwrap();
-    sleep(SECOND).await;
-    assert_eq!(["job:offsets", "job:periods", "job:led"].map(count), [1; 3]);
+    let _leadership = locks.leader("job:leads").campaign().unwrap();
+    for job in [
+        locks.every("job:offsets", DAY).offset(DAY / 3),
+        locks.every("job:periods", DAY / 2),
+        locks.every("job:leads", DAY),
+    ] {
+        timeout(SECOND, run(job)).await.unwrap().unwrap_err();
+    }
+    locks.leader("job:led").campaign().unwrap_err();
+    let keys = ["job:offsets", "job:periods", "job:led", "job:leads"];
+    assert_eq!(keys.map(count), [1; 4]);
+    assert!(firsts.iter().all(|first| !first.is_finished()));
 
     start(locks.every("job:fine", DAY)).await;
     start(TestLocks::new().manager().every("job:fine", DAY / 2)).await;
@@ -305,6 +314,7 @@ async fn a_run_that_hangs_is_cancelled_after_its_grace_and_its_period_still_fini
         let (process, _, journal) = start_period(SECOND * period).await;
         let own = journal.clone();
         let job = process.manager().every(key, SECOND * period);
+        let job = job.limit(SECOND * period / 2);
         let mut seconds = [u32::MAX].into_iter();
         tokio::spawn(job.run(move |_| work(own.clone(), seconds.next().unwrap_or(1))));
         sleep(SECOND * (period - 1)).await;
@@ -364,7 +374,7 @@ async fn a_job_survives_a_panic_in_its_closure_its_future_its_error_and_its_dest
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_long_run_within_its_limit_is_not_reported_as_stuck() {
+async fn a_long_run_within_its_period_is_not_reported_as_stuck() {
     let (process, _, journal) = start_period(DAY).await;
     let own = journal.clone();
     let job = process.manager().every("job:long", DAY);
@@ -372,6 +382,38 @@ async fn a_long_run_within_its_limit_is_not_reported_as_stuck() {
     sleep(SECOND * 3_601).await;
     assert_eq!(journal.seconds_of("end"), [3_600]);
     assert_eq!(warnings("job:long", ""), [""; 0]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn without_a_limit_a_run_is_neither_cancelled_nor_told_to_stop() {
+    let (process, _, journal) = start_period(PERIOD).await;
+    let own = journal.clone();
+    let job = process.manager().every("job:unlimited", PERIOD);
+    tokio::spawn(job.run(move |run| {
+        let journal = own.clone();
+        async move {
+            work(journal, 250).await?;
+            assert!(!run.should_stop());
+            Ok::<_, Failure>(())
+        }
+    }));
+    sleep(SECOND * 251).await;
+    assert_eq!(journal.seconds_of("end"), [250]);
+    assert_eq!(warnings("job:unlimited", ""), [""; 0]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_run_is_stuck_after_its_period_or_warn_after_whichever_is_longer() {
+    for (key, period, stuck_after) in [("job:stuck-often", 100, 300), ("job:stuck-rare", 900, 900)]
+    {
+        let (process, _, journal) = start_period(SECOND * period).await;
+        let job = process.manager().every(key, SECOND * period);
+        tokio::spawn(job.run(move |_| work(journal.clone(), u32::MAX)));
+        sleep(SECOND * (stuck_after - 1)).await;
+        assert_eq!(warnings(key, ""), [""; 0]);
+        sleep(SECOND * 100).await;
+        assert!(matches!(&warnings(key, "")[..], [line] if line.contains("may be stuck")));
+    }
 }
 
 #[tokio::test(start_paused = true)]
@@ -470,20 +512,22 @@ async fn report_by_attribute(period: u64, journal: &Journal) -> Result<(), LockE
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_attribute_and_every_replay_each_others_periods() {
+async fn the_attribute_and_every_do_not_repeat_each_others_periods() {
     let (process, period, journal) = start_period(PERIOD).await;
     let old = process.another_process();
     let attempt = |period| old.manager().scope(report_by_attribute(period, &journal));
     attempt(period).await.unwrap();
     spawn_job(&process, "job:mixed", &journal, 1);
     sleep(PERIOD + SECOND * 5).await;
-    attempt(period + 1).await.unwrap();
+    let error = attempt(period + 1).await.unwrap_err();
+    assert!(matches!(error, LockError::NoResult { .. }), "{error}");
+    assert_eq!(warnings("job:mixed ", "its own").len(), 1);
     assert_eq!(journal.seconds_of("attribute"), [0]);
     assert_eq!(journal.seconds_of("start"), [100]);
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_period_with_a_stored_value_of_another_type_counts_as_finished() {
+async fn a_period_with_a_stored_value_of_another_type_is_skipped_with_one_warning() {
     let (process, period, journal) = start_period(PERIOD).await;
     let key = format!("job:typed:{period}");
     let once = process.manager().lock(&key).once(PERIOD * 2);
@@ -491,7 +535,19 @@ async fn a_period_with_a_stored_value_of_another_type_counts_as_finished() {
     spawn_job(&process, "job:typed", &journal, 1);
     sleep(PERIOD + SECOND).await;
     assert_eq!(journal.seconds_of("start"), [100]);
-    assert_eq!(warnings("job:typed", ""), [""; 0]);
+    assert_eq!(warnings("job:typed", "").len(), 1);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_call_without_the_attribute_does_not_take_a_period_for_its_result() {
+    let (process, period, journal) = start_period(PERIOD).await;
+    spawn_job(&process, "billing", &journal, 1);
+    sleep(SECOND * 2).await;
+    let key = format!("billing:{period}");
+    let once = process.manager().lock(&key).once(DAY);
+    let once = once.on_interrupted(OnInterrupted::Run);
+    let error = once.run(ready(Ok::<_, ()>(()))).await.unwrap_err();
+    assert!(error.to_string().contains("scheduled job"), "{error}");
 }
 
 #[tokio::test]

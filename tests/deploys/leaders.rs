@@ -53,6 +53,18 @@ async fn at_a_shutdown_the_step_finishes_and_the_next_leads_at_once() {
     assert_eq!(warnings("leader:deployed", ""), [""; 0]);
 }
 
+#[tokio::test(start_paused = true)]
+async fn without_a_timeout_a_step_is_never_cancelled() {
+    let process = TestLocks::new();
+    let journal = Journal::new();
+    let own = journal.clone();
+    let leader = process.manager().leader("leader:patient");
+    tokio::spawn(leader.run(move |_| work(own.clone(), 3_600)));
+    sleep(SECOND * 3_601).await;
+    assert_eq!(journal.seconds_of("end"), [3_600]);
+    assert_eq!(warnings("leader:patient", ""), [""; 0]);
+}
+
 async fn fail(way: &str, lock: HeldLock) -> Result<(), Failure> {
     sleep(SECOND).await;
     match way {
@@ -76,7 +88,8 @@ async fn after_any_failure_the_next_leads_and_this_instance_queues_again() {
         let ours = Journal::new();
         let theirs = Journal::new();
         let own = ours.clone();
-        let leader = tokio::spawn(first.manager().leader(key).run(move |lock| {
+        let leader = first.manager().leader(key).timeout(SECOND * 14);
+        let leader = tokio::spawn(leader.run(move |lock| {
             own.add("start");
             assert!(way != "in the closure", "{way}");
             fail(way, lock)

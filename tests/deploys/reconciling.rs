@@ -117,7 +117,7 @@ fn start_postgres() -> (PostgresServer, LockManager) {
 
 #[tokio::test]
 async fn a_mark_stays_if_the_bank_spells_its_id_differently() {
-    let redis = RedisServer::start();
+    let redis = RedisServer::start_durable();
     let locks = redis.manager();
     let bank = Bank::default();
     pay(&locks, &bank, "INV-7F", WEEK).await.unwrap_err();
@@ -129,7 +129,7 @@ async fn a_mark_stays_if_the_bank_spells_its_id_differently() {
 
 #[tokio::test]
 async fn a_mark_stays_and_is_reported_until_the_lookup_has_its_charge() {
-    let redis = RedisServer::start();
+    let redis = RedisServer::start_durable();
     let locks = redis.manager();
     let bank = Bank::default();
     pay(&locks, &bank, "a:7", WEEK).await.unwrap_err();
@@ -183,7 +183,7 @@ async fn a_receipt_is_only_recorded_after_its_row() {
 /// The chance that 100 runs miss a key is below one in a billion.
 #[tokio::test]
 async fn each_key_gets_its_turn_under_a_quota_whatever_its_ttl_as_others_come_and_go() {
-    let redis = RedisServer::start();
+    let redis = RedisServer::start_durable();
     let locks = redis.manager();
     let bank = Bank::default();
     bank.books().is_lagging = true;

@@ -71,7 +71,7 @@ async fn wait_for_charge(fake: &FakeBank) {
 
 #[tokio::test]
 async fn an_outdated_not_done_keeps_the_mark_of_a_newer_attempt() {
-    let redis = RedisServer::start();
+    let redis = RedisServer::start_durable();
     let url = redis.url();
     let locks = redis.manager();
     let (fake, bank) = start_bank().await;
@@ -98,7 +98,7 @@ async fn an_outdated_not_done_keeps_the_mark_of_a_newer_attempt() {
 
 #[tokio::test]
 async fn a_mistyped_receipt_is_replaced_without_a_second_charge() {
-    let redis = RedisServer::start();
+    let redis = RedisServer::start_durable();
     let locks = redis.manager();
     let (fake, bank) = start_bank().await;
     fake.plan(Behavior::ChargeLate);

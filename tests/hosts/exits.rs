@@ -114,7 +114,7 @@ async fn an_interrupted_attempt_keeps_its_mark_and_a_finished_one_stores_its_res
     ];
     for (address, url) in urls {
         let proxy = Proxy::before(&address);
-        let locks = LockManager::from_url(&url(&address)).unwrap();
+        let locks = LockManager::from_url(&tests::server::named(&url(&address))).unwrap();
         for (ending, is_done) in [("once_panic", false), ("once_in_background", true)] {
             let program = start([ending, RUNTIMES[0], "new"], &url(&proxy.address()), "");
             end_on_slow_link(program, ending, &proxy);

@@ -10,7 +10,7 @@ use crate::program::Program;
 
 fn start(url: &str) -> Program {
     let mut command = Command::new(env!("CARGO_BIN_EXE_script"));
-    command.env("LOCK_URL", url);
+    command.env("LOCK_URL", tests::server::named(url));
     Program::start(command)
 }
 

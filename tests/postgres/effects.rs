@@ -24,6 +24,17 @@ on_each_driver! {
         assert_eq!(bank.receipts().await, [done.value]);
     }
 
+    async fn on_a_redis_that_can_forget_a_transaction_that_refuses_only_replays(bank: Bank) {
+        let redis = tests::RedisServer::start();
+        let checked = redis.manager_builder().check_durability(true).build().unwrap();
+        let error = request(&bank, &checked, &bank.db).await.unwrap_err();
+        assert!(matches!(error, LockError::Backend { .. }) && !error.is_retryable(), "{error}");
+        assert_eq!(bank.receipts().await, [0; 0]);
+
+        let done = request(&bank, &redis.manager(), &bank.db).await.unwrap();
+        assert_eq!(request(&bank, &checked, &bank.db).await.unwrap().value, done.value);
+    }
+
     async fn a_transaction_that_commits_or_takes_its_effect_back_leaves_no_mark(bank: Bank) {
         for is_declined in [true, false] {
             let once = bank.locks.lock(&bank.key).once(DAY).on_interrupted(OnInterrupted::Refuse);

@@ -122,7 +122,7 @@ async fn use_mistyped_urls() {
     let mut outcomes = [0; 3];
     for start in starts.iter().cycle().take(starts.len() * 10) {
         let url = format!("{start}{}", slip(&mut random));
-        let builder = LockManager::builder().url(&url);
+        let builder = tests::server::named_builder(&url);
         assert_hidden(&url, &format!("{builder:?}"));
         let (outcome, shown) = match builder.build() {
             Err(error) => (0, describe(&error)),
@@ -183,7 +183,7 @@ async fn a_lookalike_of_a_password_is_hidden_and_a_database_with_such_a_name_sti
             format!("{postgres}/shop"),
         ] {
             let url = format!("{start}{slip}");
-            let shown = match LockManager::from_url(&url) {
+            let shown = match tests::server::named_builder(&url).build() {
                 Err(error) => describe(&error),
                 Ok(locks) => {
                     let error = locks.lock("lookalike").try_acquire().await.unwrap_err();
@@ -208,7 +208,9 @@ async fn a_lookalike_of_a_password_is_hidden_and_a_database_with_such_a_name_sti
     POSTGRES.create("lookalike");
     let rename = "ALTER DATABASE lookalike RENAME TO \"shop&auth:1\"";
     POSTGRES.sql(DATABASE).run(rename);
-    let locks = LockManager::from_url(&format!("{postgres}/shop&auth:1")).unwrap();
+    let locks = tests::server::named_builder(&format!("{postgres}/shop&auth:1"))
+        .build()
+        .unwrap();
     locks.lock("lookalike").run(async {}).await.unwrap();
 }
 
@@ -270,7 +272,12 @@ async fn passwords_options_paths_and_unused_values_may_contain_a_password_parame
         format!("{url}?app=overridden;password=b"),
         format!("redis+unix://{}", socket.display()),
     ] {
-        let locks = LockManager::builder().url(&url).app("own").build().unwrap();
+        let locks = LockManager::builder()
+            .url(&url)
+            .app("own")
+            .environment("prod")
+            .build()
+            .unwrap();
         let outcome = locks.lock("anything").run(async {}).await;
         outcome.unwrap_or_else(|error| panic!("{url}: {error}"));
     }

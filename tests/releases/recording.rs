@@ -51,7 +51,7 @@ impl Recording {
     }
 
     pub(crate) fn in_redis(release: &str) -> Self {
-        let server = RedisServer::start();
+        let server = RedisServer::start_durable();
         restore_keys(&server, &read(release, "keys.jsonl"));
         Self::new(release, "", Storage::new(Some(server), None))
     }

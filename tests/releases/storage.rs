@@ -68,7 +68,7 @@ impl Database {
     }
 
     pub(crate) fn url(&self) -> String {
-        tests::postgres::url(&POSTGRES.address(), &self.0)
+        tests::postgres::driver_url(&POSTGRES.address(), &self.0)
     }
 
     pub(crate) fn owners_url(&self) -> String {
@@ -87,7 +87,12 @@ pub(crate) struct Storage {
 impl Storage {
     /// Locks in Redis, and locks in PostgreSQL. Both have an upgraded database.
     pub(crate) const BOTH: [fn() -> Self; 2] = [
-        || Self::new(Some(RedisServer::start()), Some(Database::upgraded())),
+        || {
+            Self::new(
+                Some(RedisServer::start_durable()),
+                Some(Database::upgraded()),
+            )
+        },
         || Self::new(None, Some(Database::upgraded())),
     ];
 

@@ -188,7 +188,7 @@ fn a_stored_commit_fences_smaller_tokens_only() {
     {
         let mut ahead = Peer::today(&storage);
         // this server doesn't have the counter, so its tokens are behind the commit's
-        storage.redis = Some(RedisServer::start());
+        storage.redis = Some(RedisServer::start_durable());
         for (peer, end) in [
             (&mut Peer::today(&storage), "lost"),
             (&mut ahead, "released"),

@@ -11,8 +11,8 @@ use crate::storage::{Database, RELEASED_MIGRATIONS, Storage};
 pub(crate) fn without_a_common_lock(check: impl Fn(&mut Peer, &mut Peer)) -> [Vec<String>; 2] {
     BOTH_DIRECTIONS.map(|[first, second]| {
         let database = Database::upgraded();
-        let [one, other] =
-            [(); 2].map(|()| Storage::new(Some(RedisServer::start()), Some(database.clone())));
+        let [one, other] = [(); 2]
+            .map(|()| Storage::new(Some(RedisServer::start_durable()), Some(database.clone())));
         check(&mut first(&one), &mut second(&other));
         one.ledger()
     })

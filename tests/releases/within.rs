@@ -81,7 +81,7 @@ fn both_versions_share_a_database_that_only_has_within_sql() {
 async fn within_and_the_transaction_of_the_release_exclude_each_other_and_share_their_results() {
     let database = Database::upgraded();
     let mut connection = PgConnection::connect(&database.url()).await.unwrap();
-    let storage = Storage::new(Some(RedisServer::start()), Some(database));
+    let storage = Storage::new(Some(RedisServer::start_durable()), Some(database));
     let mut released = Peer::released(&storage);
     let locks = LockManager::without_storage("tests", "kit").unwrap();
     let once = |key| locks.lock(key).once(Duration::from_secs(3_600));

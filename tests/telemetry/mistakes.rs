@@ -278,12 +278,18 @@ fn the_line_at_startup_names_the_database() {
         ("memory://".to_owned(), None),
     ];
     for (number, (url, database)) in urls.into_iter().enumerate() {
-        let builder = LockManager::builder().url(&url);
+        let builder = tests::server::named_builder(&url);
         let found = database_of(builder, &format!("startup-{number}"));
         assert_eq!(found.as_deref(), database, "{url}");
     }
     let client = redis::Client::open(format!("redis://{host}/7")).unwrap();
-    let found = database_of(LockManager::builder().client(&client), "startup-client");
+    let found = database_of(
+        LockManager::builder()
+            .client(&client)
+            .app("app")
+            .environment("prod"),
+        "startup-client",
+    );
     assert_eq!(found.as_deref(), Some("7"));
 }
 

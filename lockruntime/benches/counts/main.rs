@@ -60,7 +60,7 @@ impl Caller {
             } else {
                 "redis"
             };
-            let url = format!("{scheme}://{address}");
+            let url = format!("{scheme}://{address}?app=app&env=prod");
             LockManager::from_url(&url).expect("the test server's address is valid")
         };
         match side {

@@ -101,7 +101,7 @@ async fn compare_variants(
     rounds: usize,
     window: Duration,
 ) -> Result<(), Failure> {
-    let redis = RedisServer::start();
+    let redis = RedisServer::start_durable();
     let database = PostgresServer::start(&[backend.fsync()]);
     let mut sql = database.sql(DATABASE);
     sql.run(table::CREATE);
@@ -117,7 +117,7 @@ async fn compare_variants(
     report::print_header(backend.title());
     for load in LOADS {
         let redis_address = find_address(redis.port(), load)?;
-        let database_url = postgres::url(&find_address(database.port(), load)?, DATABASE);
+        let database_url = postgres::driver_url(&find_address(database.port(), load)?, DATABASE);
         let lock_url = match backend {
             Backend::Redis => redis.url_at(&redis_address),
             Backend::Postgres => database_url.clone(),
@@ -180,7 +180,7 @@ fn start_instance(
     let mut command = Command::new(std::env::current_exe()?);
     command
         .arg("--instance")
-        .env("LOCK_URL", lock_url)
+        .env("LOCK_URL", tests::server::named(lock_url))
         .env("REDIS_URL", format!("redis://{redis_address}"))
         .env("DATABASE_URL", database_url)
         .stdout(Stdio::piped());

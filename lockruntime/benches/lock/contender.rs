@@ -35,7 +35,8 @@ pub(crate) async fn annotated<T>(
 
 /// A manager with default settings.
 pub(crate) fn manager(address: &str) -> LockManager {
-    LockManager::from_url(&work::url(address)).expect("the test server's address is valid")
+    LockManager::from_url(&tests::server::named(&work::url(address)))
+        .expect("the test server's address is valid")
 }
 
 impl Contender {
@@ -49,9 +50,7 @@ impl Contender {
     }
 
     pub(crate) fn indirect(address: &str) -> Self {
-        let builder = LockManager::builder()
-            .url(&work::url(address))
-            .direct(false);
+        let builder = tests::server::named_builder(&work::url(address)).direct(false);
         Self::Indirect(builder.build().expect("the test server's address is valid"))
     }
 

@@ -38,7 +38,7 @@ impl Payer {
     }
 
     pub(crate) fn once(address: &str) -> Self {
-        let locks = LockManager::from_url(&format!("redis://{address}"));
+        let locks = LockManager::from_url(&format!("redis://{address}?app=app&env=prod"));
         Self::Once(locks.expect("the test server's address is valid"))
     }
 

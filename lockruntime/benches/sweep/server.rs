@@ -38,7 +38,7 @@ pub(crate) enum Server {
 impl Server {
     pub(crate) fn start(backend: Backend) -> Self {
         match backend {
-            Backend::Redis => Self::Redis(Box::new(RedisServer::start())),
+            Backend::Redis => Self::Redis(Box::new(RedisServer::start_durable())),
             // Each running cell has a manager with its own pool.
             Backend::Postgres => Self::Postgres(PostgresServer::start(&["max_connections=1500"])),
         }
@@ -56,7 +56,8 @@ impl Server {
     pub(crate) async fn create_tables(&self) {
         let Self::Postgres(server) = self else { return };
         server.sql("postgres").run(control::CREATE_TABLE);
-        let locks = LockManager::from_url(&self.address().url()).expect("the URL is valid");
+        let url = format!("{}?app=shop&env=prod", self.address().url());
+        let locks = LockManager::from_url(&url).expect("the URL is valid");
         locks.migrate().await.expect("the server runs");
         locks.shutdown(Duration::from_secs(5)).await;
     }

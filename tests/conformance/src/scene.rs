@@ -120,6 +120,7 @@ fn new_builder(storage: &dyn Storage) -> LockManagerBuilder {
 
 fn configure(builder: LockManagerBuilder, environment: &str) -> LockManagerBuilder {
     (builder.app(APP).environment(environment))
+        .check_durability(false)
         .lease(LONG)
         .heartbeat(HEARTBEAT)
         .presence_timeout(LONG)

@@ -74,7 +74,10 @@ fn waiters_enter_in_the_order_of_their_arrival() {
 #[tokio::test]
 async fn what_would_share_is_unsupported() {
     let nodes = (1..=3).map(|port| format!("127.0.0.1:{port}"));
-    let url = format!("redlock://{}", nodes.collect::<Vec<_>>().join(","));
+    let url = format!(
+        "redlock://{}?app=app&env=prod",
+        nodes.collect::<Vec<_>>().join(",")
+    );
     // there is no server at this URL
     let manager = LockManager::from_url(&url).unwrap();
     assert!(!manager.capabilities().shares);

@@ -109,7 +109,7 @@ async fn assert_one_charge_each(urls: [&str; 2]) {
 
 #[tokio::test]
 async fn a_move_from_redis_to_postgres_charges_each_boleto_once() {
-    let redis = RedisServer::start();
+    let redis = RedisServer::start_durable();
     let server = PostgresServer::start(&[]);
     let new = postgres::url(&server.address(), postgres::DATABASE);
     assert_one_charge_each([&redis.url(), &new]).await;
@@ -117,14 +117,14 @@ async fn a_move_from_redis_to_postgres_charges_each_boleto_once() {
 
 #[tokio::test]
 async fn a_move_to_another_app_charges_each_boleto_once() {
-    let redis = RedisServer::start();
-    let new = format!("redis://{}?app=renamed", redis.address());
+    let redis = RedisServer::start_durable();
+    let new = format!("redis://{}?app=renamed&env=prod", redis.address());
     assert_one_charge_each([&redis.url(), &new]).await;
 }
 
 #[tokio::test]
 async fn an_instance_does_not_start_if_both_managers_share_their_locks() {
-    let redis = RedisServer::start();
+    let redis = RedisServer::start_durable();
     let bank = FakeBank::start("127.0.0.1:0", Duration::ZERO)
         .await
         .unwrap();

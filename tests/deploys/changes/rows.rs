@@ -87,7 +87,7 @@ impl Site {
     async fn start() -> Self {
         let postgres = Postgres::start(&["fsync=off"]).await;
         postgres.create_bank("rows", "read committed").await;
-        let redis = RedisServer::start();
+        let redis = RedisServer::start_durable();
         let locks = calls::patient(redis.manager_builder()).build().unwrap();
         calls::connect(&locks).await;
         Self {

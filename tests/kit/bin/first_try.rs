@@ -34,7 +34,7 @@ async fn refund(id: u64) -> Result<(), LockError> {
 
 /// Makes the call or runs the loop that the first argument names, with a URL that can't work.
 async fn fail_with(url: &str) {
-    let builder = LockManager::builder().url(url).redact(Redact::VALUES);
+    let builder = tests::server::named_builder(url).redact(Redact::VALUES);
     let locks = builder.build().expect("the URL is valid");
     async fn work() -> Result<(), LockError> {
         Ok(())

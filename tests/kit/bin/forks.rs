@@ -57,9 +57,10 @@ fn runtime() -> Runtime {
 
 /// Forks workers, each with its own manager, after the parent has tested the URL.
 fn workers(url: &str) -> bool {
-    drop(LockManager::from_url(url).expect("the URL is the kit's"));
+    drop(LockManager::from_url(&tests::server::named(url)).expect("the URL is the kit's"));
     let worker = || {
-        let locks = LockManager::from_url(url).expect("the URL is the kit's");
+        let locks =
+            LockManager::from_url(&tests::server::named(url)).expect("the URL is the kit's");
         let work = async {
             let held_lock = lockruntime::current().expect("it runs under the lock");
             println!(
@@ -96,7 +97,7 @@ fn at_once<T>(what: &str, call: impl Future<Output = T>) -> T {
 /// A manager is installed and a lock is acquired before the process forks.
 fn inherited(url: &str) -> bool {
     let build = || {
-        let builder = LockManager::builder().url(url).lease(timing::lease());
+        let builder = tests::server::named_builder(url).lease(timing::lease());
         builder.build().expect("the URL is the kit's")
     };
     let locks = build();
@@ -184,7 +185,7 @@ fn inherited(url: &str) -> bool {
 
 /// A function forks while it has the lock. It only continues in one process.
 fn inside(url: &str) -> bool {
-    let locks = LockManager::from_url(url).expect("the URL is the kit's");
+    let locks = LockManager::from_url(&tests::server::named(url)).expect("the URL is the kit's");
     let mut child = 0;
     let lock = locks
         .lock("boleto:inside")

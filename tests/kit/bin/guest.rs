@@ -15,7 +15,7 @@ async fn obey(command: &str, manager: &mut Option<LockManager>) -> Result<(), Bo
     let (verb, argument) = command.split_once(' ').unwrap_or((command, ""));
     let locks = manager.as_ref().ok_or("there is no manager");
     match verb {
-        "build" => *manager = Some(LockManager::builder().url(argument).build()?),
+        "build" => *manager = Some(tests::server::named_builder(argument).build()?),
         "deny" | "allow" => {
             let resource = match argument {
                 "threads" => Resource::Nproc,

@@ -26,8 +26,7 @@ async fn main() {
         .expect("the first argument is the setup, as tests::process::Holder writes it");
     let setup: Setup = serde_json::from_str(&setup)
         .expect("the setup is JSON, as tests::process::Holder writes it");
-    let manager = LockManager::builder()
-        .url(&setup.url)
+    let manager = tests::server::named_builder(&setup.url)
         .lease(setup.lease)
         // without it, a first call gives up if connecting takes a second
         .wait(timing::timeout() * 10)

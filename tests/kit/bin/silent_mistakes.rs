@@ -51,10 +51,13 @@ async fn skip_in_outage(scheme: &str, count: usize) {
     let servers = Vec::from_iter((0..count).map(|_| RedisServer::start()));
     let hosts = Vec::from_iter(servers.iter().map(RedisServer::address));
     let url = format!("{scheme}://{}", hosts.join(","));
-    let first = LockManager::from_url(&url).unwrap();
+    let first = LockManager::from_url(&tests::server::named(&url)).unwrap();
     timing::until_async("it connects", || async { first.health().await.is_ok() }).await;
     drop(servers);
-    for locks in [first, LockManager::from_url(&url).unwrap()] {
+    for locks in [
+        first,
+        LockManager::from_url(&tests::server::named(&url)).unwrap(),
+    ] {
         assert_eq!(locks.scope(option()).await, None);
     }
 }
@@ -132,7 +135,7 @@ async fn main() {
     let [_, scene, url] = &Vec::from_iter(std::env::args())[..] else {
         panic!("pass a scene and a URL")
     };
-    let locks = LockManager::from_url(url).unwrap();
+    let locks = LockManager::from_url(&tests::server::named(url)).unwrap();
     for _ in 0..2 {
         locks.scope(play(scene, &locks)).await;
     }

@@ -274,5 +274,11 @@ impl Pooler {
 /// can follow after a `&`.
 #[must_use]
 pub fn url(address: &str, database: &str) -> String {
+    crate::server::named(&driver_url(address, database))
+}
+
+/// The same without `app` and `env`, which other clients don't know.
+#[must_use]
+pub fn driver_url(address: &str, database: &str) -> String {
     format!("postgres://{ROLE}@{address}/{database}?sslmode=disable")
 }

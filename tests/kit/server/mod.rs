@@ -53,6 +53,13 @@ impl RedisServer {
         Self::with(Settings::default())
     }
 
+    /// Starts a server with an append-only file, which calls that refuse need.
+    #[must_use]
+    pub fn start_durable() -> Self {
+        // The file survives `kill -9` without `fsync`, which would only slow the test down.
+        Self::with(Settings::default().append_only().line("appendfsync no"))
+    }
+
     /// A server with these settings.
     ///
     /// # Panics
@@ -373,12 +380,33 @@ pub fn lock_url(credentials: &str, address: &str) -> String {
     format!("redis://{credentials}{address}?app={APP}&env={ENVIRONMENT}")
 }
 
+/// The URL with `app=app` and `env=prod`, unless it has those names already.
+#[must_use]
+pub fn named(url: &str) -> String {
+    let mut url = url.to_owned();
+    for (name, value) in [("app=", "app"), ("env=", "prod")] {
+        if !url.contains(name) {
+            let separator = if url.contains('?') { '&' } else { '?' };
+            url = format!("{url}{separator}{name}{value}");
+        }
+    }
+    url
+}
+
+/// A builder with the names of [`named`]. It leaves the URL as it is, which may be malformed.
+pub fn named_builder(url: &str) -> LockManagerBuilder {
+    let unless_given = |name, value| if url.contains(name) { "" } else { value };
+    LockManager::builder()
+        .url(url)
+        .app(unless_given("app=", "app"))
+        .environment(unless_given("env=", "prod"))
+}
+
 /// A builder of lock managers with the tests' timings. Most servers of the tests have no
 /// append-only file, so it doesn't check for one.
 pub fn manager_builder(url: &str) -> LockManagerBuilder {
     logs::listen();
-    LockManager::builder()
-        .url(url)
+    named_builder(url)
         .check_durability(false)
         .lease(timing::lease())
         .heartbeat(timing::heartbeat())

@@ -195,7 +195,7 @@ impl Bank for () {
 async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let server = PostgresServer::start(&[]);
     server.create("fees");
-    let db = PgPool::connect(&postgres::url(&server.address(), "fees")).await?;
+    let db = PgPool::connect(&postgres::driver_url(&server.address(), "fees")).await?;
     let mut tx = db.begin().await?;
     LockManager::memory().install()?;
 

@@ -44,7 +44,7 @@ impl Deployment {
         let (url, db) = super::database(&name, &[&migrations, TABLES]).await;
         let mut pause = connect(&url).await;
         pause.execute("SELECT pg_advisory_lock(0)").await.unwrap();
-        let redis = RedisServer::start();
+        let redis = RedisServer::start_durable();
         let lock_url = redis.url();
         let folder = Folder::new("service");
         let start = || Instance::start_in(folder.path(), service.program, &url, Some(&lock_url));

@@ -40,7 +40,7 @@ impl Instance {
         let mut command = Command::new(env!("CARGO_BIN_EXE_page_services"));
         command.arg(program).current_dir(folder);
         command.env_remove("LOCK_URL").env_remove("RUST_LOG");
-        command.envs(lock_url.map(|url| ("LOCK_URL", url)));
+        command.envs(lock_url.map(|url| ("LOCK_URL", tests::server::named(url))));
         command.env("DATABASE_URL", database);
         command.env("ADDRESS", address.to_string());
         command.stdout(Stdio::piped()).stderr(stderr);

@@ -67,7 +67,7 @@ async fn without_the_schema_the_log_of_the_service_names_the_short_file() {
 #[tokio::test]
 async fn after_the_readme_both_kinds_of_lock_have_the_names_that_the_reader_chose() {
     let (url, db) = database("service_after_readme", &MIGRATIONS).await;
-    let redis = RedisServer::start();
+    let redis = RedisServer::start_durable();
     // other names than those of the static manager, to show which manager a call uses
     let lock_url = format!("redis://{}?app=shop&env=test", redis.address());
     let instance = Instance::start("within_after_readme", &url, Some(&lock_url)).await;

@@ -51,7 +51,6 @@ async fn another_app_env_or_database_shares_nothing() {
     for change in [
         ["app=shop", "app=billing"],
         ["env=dev", "env=staging"],
-        ["&env=dev", ""],
         ["?", "/8?"],
     ] {
         assert_eq!(shares_with(change).await, [false; 2], "{change:?}");

@@ -204,24 +204,56 @@ async fn findings(url: &str) -> String {
 #[tokio::test]
 async fn less_protection_than_the_url_asks_for_is_a_finding() {
     for (role, parameters, expected) in [
-        ("plain", "", Some("isn't encrypted")),
-        (
-            "anyhow",
-            "gssencmode=require",
-            Some("GSSAPI isn't supported"),
-        ),
-        ("plain", "sslmode=disable&gssencmode=prefer", None),
-        ("anyhow", "", None),
+        ("plain", "", true),
+        ("plain", "sslmode=disable&gssencmode=prefer", false),
+        ("anyhow", "", false),
     ] {
         let found = findings(&at(role, "127.0.0.1", parameters)).await;
-        for words in ["isn't encrypted", "GSSAPI isn't supported"] {
-            assert_eq!(
-                found.contains(words),
-                expected == Some(words),
-                "{role} {parameters}: {found}"
-            );
-        }
+        let is_plain = found.contains("isn't encrypted");
+        assert_eq!(is_plain, expected, "{role} {parameters}: {found}");
     }
+}
+
+#[test]
+fn gssencmode_require_is_refused() {
+    let url = at("anyhow", "127.0.0.1", "gssencmode=require");
+    let error = builder(&url).build().unwrap_err().to_string();
+    assert!(error.contains("sslmode=verify-full"), "{error}");
+}
+
+#[test]
+fn the_variables_of_libpq_demand_encryption_and_a_certificate() {
+    let ca = SECURE.1.file("ca.pem");
+    let verify = ("PGSSLMODE", "verify-full");
+    let root = ("PGSSLROOTCERT", &*ca);
+    let without_tls = format!("postgres://app@{}/{DATABASE}", SERVER.address());
+    for (url, variables, works) in [
+        (without_tls.clone(), vec![], true),
+        (without_tls, vec![("PGSSLMODE", "require")], false),
+        (at("anyhow", "localhost", ""), vec![verify], false),
+        (at("anyhow", "localhost", ""), vec![verify, root], true),
+        (at("anyhow", "127.0.0.1", ""), vec![verify, root], false),
+    ] {
+        let mut command = std::process::Command::new(std::env::current_exe().unwrap());
+        command.args([
+            "--exact",
+            "backend::logins::lock_with_variables",
+            "--ignored",
+        ]);
+        command
+            .env("URL_WITH_VARIABLES", &url)
+            .envs(variables.clone());
+        let output = command.output().unwrap();
+        assert_eq!(output.status.success(), works, "{url} {variables:?}");
+    }
+}
+
+#[tokio::test]
+#[ignore = "the test above runs it in a process with other variables"]
+async fn lock_with_variables() {
+    let url = std::env::var("URL_WITH_VARIABLES");
+    let locks = manager(&url.unwrap_or_else(|_| at("anyhow", "localhost", "")));
+    locks.lock("variables").run(async {}).await.unwrap();
 }
 
 /// The kernel leads `0.0.0.0` to the loopback address, but the manager takes it for a remote host.

@@ -49,7 +49,7 @@ fn imitate(name: &str, sql: &str) -> String {
 /// None of its times runs out on a slow machine.
 fn builder(url: &str) -> LockManagerBuilder {
     logs::listen();
-    let builder = LockManager::builder().url(url).lease(LONG).wait(LONG);
+    let builder = tests::server::named_builder(url).lease(LONG).wait(LONG);
     (builder.presence_timeout(LONG).claim_timeout(LONG)).release_timeout(LONG)
 }
 

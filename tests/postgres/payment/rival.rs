@@ -70,8 +70,9 @@ fn url(port: u16) -> String {
 impl Rival {
     /// The arguments are the servers' ports, and the size of each pool.
     pub(crate) fn all(redis: u16, postgres: u16, size: u32) -> Outcome<[Self; 4]> {
-        let in_redis = LockManager::from_url(&format!("redis://127.0.0.1:{redis}"))?;
-        let in_postgres = LockManager::from_url(&url(postgres))?;
+        let in_redis =
+            LockManager::from_url(&format!("redis://127.0.0.1:{redis}?app=app&env=prod"))?;
+        let in_postgres = LockManager::from_url(&format!("{}?app=app&env=prod", url(postgres)))?;
         let [by_hand, within] = Self::without_storage(postgres, size)?;
         let [in_redis, in_postgres] =
             [in_redis, in_postgres].map(|locks| Self::new(Way::Transaction(locks), postgres, size));

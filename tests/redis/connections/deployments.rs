@@ -13,13 +13,13 @@ use tokio::net::{TcpListener, TcpStream};
 /// A manager with the default timings.
 fn as_users_have_it(url: &str) -> LockManager {
     logs::listen();
-    LockManager::from_url(url).unwrap()
+    LockManager::from_url(&tests::server::named(url)).unwrap()
 }
 
 /// The same, but calls of every mode wait for a busy machine.
 fn unhurried(url: &str) -> LockManager {
     logs::listen();
-    let builder = LockManager::builder().url(url).wait(timing::timeout());
+    let builder = tests::server::named_builder(url).wait(timing::timeout());
     builder.release_timeout(timing::timeout()).build().unwrap()
 }
 

@@ -244,45 +244,41 @@ async fn health_and_doctor_name_two_addresses_of_one_server() {
     assert!(check.to_string().contains(&problem), "{check}");
 }
 
-/// Dragonfly has no `run_id`.
 #[tokio::test(flavor = "multi_thread")]
-async fn only_a_master_of_a_quorum_is_reported_for_lacking_a_run_id() {
-    let masters = Masters::start(3);
-    masters.connect(&masters.manager()).await;
-    masters.proxies[1].replace_in_replies("run_id:", "hidden:");
-    let address = masters.proxies[1].address();
-
-    let health = masters.fragile_manager().health().await.unwrap();
-    assert!(
-        matches!(&health.findings[..], [Finding::NotChecked { what, reason, .. }]
-            if what.contains(&address) && reason.contains("run_id")),
-        "{health:?}"
-    );
-    let json = lockctl(&masters.proxied_url(), &["doctor", "--json"]).json();
-    for (master, server) in json["servers"].as_array().unwrap().iter().enumerate() {
-        assert_eq!(
-            server.to_string().contains("run_id"),
-            master == 1,
-            "{server}"
-        );
-    }
-
-    let alone = masters.servers[1].manager_at(&address);
-    assert_eq!(alone.health().await.unwrap().findings, []);
-    let checks = format!("{:?}", alone.server_info().await.unwrap());
-    assert!(!checks.contains("run_id"), "{checks}");
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn a_master_that_withholds_info_gets_no_second_finding_for_its_run_id() {
+async fn a_master_that_hides_its_restarts_has_no_vote() {
     let masters = Masters::start(3);
     masters.connect(&masters.manager()).await;
     let raw = masters.servers[1].raw();
     raw.run::<()>(&["ACL", "SETUSER", "default", "-info"]);
-    masters.proxies[2].refuse_requests(|request| request.is("INFO"));
+    masters.proxies[2].replace_in_replies("run_id:", "hidden:");
     let locks = masters.fragile_manager();
-    let health = locks.health().await.unwrap();
-    assert_eq!(health.findings.len(), 2, "{health:?}");
-    let reports = format!("{health:?} {:?}", locks.server_info().await.unwrap());
-    assert!(!reports.contains("run_id"), "{reports}");
+    let error = locks.lock("hidden").try_acquire().await.unwrap_err();
+    let cause = std::error::Error::source(&error).unwrap().to_string();
+    assert!(
+        cause.contains("+info") || cause.contains("run_id"),
+        "{cause}"
+    );
+
+    let servers = format!("{:?}", locks.server_info().await.unwrap());
+    assert!(servers.contains("permissions +info"), "{servers}");
+    assert!(servers.contains("INFO with run_id"), "{servers}");
+    let alone = masters.servers[2].manager_at(&masters.proxies[2].address());
+    assert_eq!(alone.health().await.unwrap().findings, []);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_master_with_an_append_only_file_waits_after_a_restart() {
+    let mut masters = Masters::with([(); 3].map(|()| Settings::default().append_only()));
+    masters.connect(&masters.manager()).await;
+    for server in &mut masters.servers[1..] {
+        server.kill();
+        server.restart();
+    }
+    let builder = tests::server::manager_builder(&masters.url());
+    let locks = builder.build().unwrap();
+    let is_waiting = || async {
+        let error = locks.lock("restarted").try_acquire().await.unwrap_err();
+        format!("{error:?}").contains("rejoins the quorum")
+    };
+    timing::until_async("the masters say that they wait", is_waiting).await;
 }

@@ -7,7 +7,10 @@ use tests::topology::{Cluster, Sentinel, Topology};
 
 /// Runs a program that must succeed, and returns its output.
 fn run(program: &str, url: &str) -> String {
-    let output = Command::new(program).env("LOCK_URL", url).output().unwrap();
+    let output = Command::new(program)
+        .env("LOCK_URL", tests::server::named(url))
+        .output()
+        .unwrap();
     let printed = String::from_utf8_lossy(&output.stdout).into_owned();
     let errors = String::from_utf8_lossy(&output.stderr);
     assert!(output.status.success(), "{printed}\n{errors}");

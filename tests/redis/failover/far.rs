@@ -16,7 +16,7 @@ fn slow_proxy(server: &RedisServer) -> Proxy {
 }
 
 async fn locks_work(url: &str) {
-    let locks = LockManager::from_url(url).unwrap();
+    let locks = LockManager::from_url(&tests::server::named(url)).unwrap();
     let guard = locks.lock("boleto:far").wait(timing::timeout()).acquire();
     guard.await.unwrap().release().await.unwrap();
 }

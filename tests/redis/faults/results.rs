@@ -20,7 +20,7 @@ const DAY: Duration = Duration::from_secs(24 * 60 * 60);
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_long_queue_gets_its_result_in_several_scripts() {
     const WAITERS: u64 = 1_100;
-    let server = RedisServer::start();
+    let server = RedisServer::start_durable();
     let [manager, other] = [(); 2].map(|()| LockManager::from_url(&server.url()).unwrap());
     let (raw, begun) = (server.raw(), Arc::new(Notify::new()));
     let first = manager.lock("boleto:long").once(DAY).run(async {

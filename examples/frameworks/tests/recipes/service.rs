@@ -46,7 +46,7 @@ impl Service {
     pub async fn start(program: &str) -> Self {
         let folder = Folder::create();
         let redis = folder.start_redis("redis").await;
-        let url = folder.redis_url("redis") + "?app=recipes";
+        let url = folder.redis_url("redis") + "?app=recipes&env=test";
         let process = Command::new(program)
             .env("LOCK_URL", &url)
             .env("ADDRESS", "127.0.0.1:0")

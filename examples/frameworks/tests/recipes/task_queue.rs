@@ -72,7 +72,7 @@ impl Deployment {
 
     fn start_worker(&mut self, address: Option<&str>) {
         let worker = Command::new(env!("CARGO_BIN_EXE_with_apalis"))
-            .env("LOCK_URL", self.folder.redis_url("locks") + "?app=recipes")
+            .env("LOCK_URL", self.folder.redis_url("locks") + "?app=recipes&env=test")
             .env("QUEUE_URL", self.folder.redis_url("queue"))
             .env_remove("ADDRESS")
             .envs(address.map(|address| ("ADDRESS", address)))
@@ -112,7 +112,7 @@ impl Deployment {
     }
 
     fn connect_locks(&self) -> LockManager {
-        LockManager::from_url(&(self.folder.redis_url("locks") + "?app=recipes")).unwrap()
+        LockManager::from_url(&(self.folder.redis_url("locks") + "?app=recipes&env=test")).unwrap()
     }
 
     async fn ask_queue<T: redis::FromRedisValue>(&self, command: redis::Cmd) -> T {

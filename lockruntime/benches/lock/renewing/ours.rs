@@ -16,7 +16,7 @@ pub(super) fn hold(locks: usize, lease: Duration, address: &str) {
     let times = Arc::new(Times::new(locks, lease));
     let recorded = Arc::clone(&times);
     let manager = LockManager::builder()
-        .url(&format!("redis://{address}"))
+        .url(&format!("redis://{address}?app=app&env=prod"))
         .on_event(move |event| {
             if let Event::Acquired { lock, .. } | Event::Renewed { lock, .. } = event {
                 let number = lock.key.as_str().rsplit(':').next();

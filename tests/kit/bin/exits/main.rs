@@ -16,7 +16,7 @@ mod reports;
 use std::error::Error;
 use std::sync::Mutex;
 
-use lockruntime::{LockManager, LockManagerBuilder};
+use lockruntime::LockManagerBuilder;
 use tests::calls;
 use tokio::runtime::{Builder, Runtime};
 
@@ -46,7 +46,7 @@ fn main() -> Outcome {
 /// A manager with which nothing expires during a test.
 fn builder(variable: &str) -> LockManagerBuilder {
     let url = std::env::var(variable).unwrap();
-    calls::patient(LockManager::builder().url(&url))
+    calls::patient(tests::server::named_builder(&url))
 }
 
 /// Registers an exit handler. It runs before all that were registered earlier.
