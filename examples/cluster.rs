@@ -39,14 +39,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
             lock.fencing_token()
         ));
     }
-    match guard.release().await {
-        Err(error @ (LockError::Lost { .. } | LockError::HoldCapReached { .. })) => {
-            return Err(error.into());
-        }
-        // The work is done, and the manager retries this until the shutdown below has ended.
-        Err(error) => say(&format!("not released yet: {error}")),
-        Ok(()) => {}
-    }
+    guard.release().await?;
     locks.shutdown(Duration::from_secs(2)).await;
     Ok(())
 }

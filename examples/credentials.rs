@@ -12,7 +12,7 @@ use std::error::Error;
 use std::process::Command;
 use std::time::{Duration, SystemTime};
 
-use lockruntime::{Credentials, LockError, LockManager};
+use lockruntime::{Credentials, LockManager};
 
 /// What the SDKs of all three clouds return.
 struct Token {
@@ -57,14 +57,8 @@ async fn main() -> Result<(), Box<dyn Error>> {
         tokio::time::sleep(Duration::from_secs(1)).await;
         say(&format!("held: {}", guard.is_held()));
     }
-    match guard.release().await {
-        Err(error @ (LockError::Lost { .. } | LockError::HoldCapReached { .. })) => {
-            return Err(error.into());
-        }
-        // The work is done, and the manager retries this until the shutdown below has ended.
-        Err(error) => say(&format!("not released yet: {error}")),
-        Ok(()) => say("released"),
-    }
+    guard.release().await?;
+    say("released");
     locks.shutdown(Duration::from_secs(2)).await;
     Ok(())
 }

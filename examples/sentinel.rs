@@ -10,7 +10,7 @@
 use std::error::Error;
 use std::time::Duration;
 
-use lockruntime::{LockError, LockManager};
+use lockruntime::LockManager;
 
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn Error>> {
@@ -39,14 +39,8 @@ async fn main() -> Result<(), Box<dyn Error>> {
             guard.is_held()
         ));
     }
-    match guard.release().await {
-        Err(error @ (LockError::Lost { .. } | LockError::HoldCapReached { .. })) => {
-            return Err(error.into());
-        }
-        // The work is done, and the manager retries this until the shutdown below has ended.
-        Err(error) => say(&format!("not released yet: {error}")),
-        Ok(()) => say("released"),
-    }
+    guard.release().await?;
+    say("released");
     locks.shutdown(Duration::from_secs(2)).await;
     Ok(())
 }

@@ -45,7 +45,7 @@ async fn main() -> Result<(), Failure> {
     let replica = || {
         let finished = finished.clone();
         // A run that ignores `should_stop` is cancelled soon after this limit.
-        let job = locks.every("job:report", PERIOD).limit(PERIOD / 2);
+        let job = locks.every("job:report", PERIOD);
         job.run(move |run| write_report(run, finished.clone()))
     };
     let replicas = async { tokio::try_join!(replica(), replica(), replica()).map(drop) };

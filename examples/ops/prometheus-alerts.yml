@@ -101,7 +101,7 @@ groups:
           severity: warning
         annotations:
           summary: A lock on {{ $labels.template }} may be stuck ({{ $labels.what }})
-          description: "A call has held or waited for the lock for longer than warn_after, or the queue is longer than warn_queue. Run lockctl ls to find the holder, and lockctl show KEY to see why calls are waiting. If the log says 'possible deadlock', follow operating.md#two-keys-stay-locked."
+          description: "A call has held or waited for the lock for longer than warn_after, a job's run has outlasted that and its period, or the queue is longer than warn_queue. Run lockctl ls to find the holder, and lockctl show KEY to see why calls are waiting. If the log says 'possible deadlock', follow operating.md#two-keys-stay-locked."
           runbook: lockruntime/src/docs/operating.md#calls-for-one-key-time-out
       # It fires after 10 minutes with over 30 such calls in the last 5, so they must go on for at least 5 minutes.
       # Without a `wait`, it is the client that gives up, which only counts as a withdrawal.
@@ -243,7 +243,7 @@ groups:
           summary: The terms of the leader {{ $labels.template }} keep ending
           description: "It has had over 30 terms in 10 minutes. Its function probably returns early, for example because its feed has closed. Search the logs for its key."
           runbook: lockruntime/src/docs/operating.md#no-leader-is-working
-      # Only a leader with `run` has steps. Keep the 300 s above its `timeout`. They end at the last scrape, because
+      # Only a leader with `run` has steps. Keep the 300 s above its longest step. They end at the last scrape, because
       # without staleness markers, a leader that has stopped would seem to hang.
       - alert: LeaderStepHangs
         expr: |
@@ -254,7 +254,7 @@ groups:
           severity: critical
         annotations:
           summary: The leader of {{ $labels.template }} has stopped finishing its steps
-          description: "Its step is probably blocking its thread, so it can't be cancelled, and no other instance takes over. Restart {{ $labels.instance }}."
+          description: "Its step hangs, and either has no timeout or blocks its thread, so no other instance takes over. Restart {{ $labels.instance }}."
           runbook: lockruntime/src/docs/operating.md#no-leader-is-working
       # It fires 20 minutes after the first failure, if failures have gone on for over 10 minutes, at most 10 minutes apart.
       # JobMissedAPeriod finds a job that backs off for longer.

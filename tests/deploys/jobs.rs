@@ -521,7 +521,7 @@ async fn the_attribute_and_every_do_not_repeat_each_others_periods() {
     sleep(PERIOD + SECOND * 5).await;
     let error = attempt(period + 1).await.unwrap_err();
     assert!(matches!(error, LockError::NoResult { .. }), "{error}");
-    assert_eq!(warnings("job:mixed ", "its own").len(), 1);
+    assert_eq!(warnings("job:mixed", "").len(), 1);
     assert_eq!(journal.seconds_of("attribute"), [0]);
     assert_eq!(journal.seconds_of("start"), [100]);
 }

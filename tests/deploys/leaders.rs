@@ -58,11 +58,11 @@ async fn without_a_timeout_a_step_is_never_cancelled() {
     let process = TestLocks::new();
     let journal = Journal::new();
     let own = journal.clone();
-    let leader = process.manager().leader("leader:patient");
+    let leader = process.manager().leader("leader:unlimited");
     tokio::spawn(leader.run(move |_| work(own.clone(), 3_600)));
     sleep(SECOND * 3_601).await;
     assert_eq!(journal.seconds_of("end"), [3_600]);
-    assert_eq!(warnings("leader:patient", ""), [""; 0]);
+    assert_eq!(warnings("leader:unlimited", ""), [""; 0]);
 }
 
 async fn fail(way: &str, lock: HeldLock) -> Result<(), Failure> {

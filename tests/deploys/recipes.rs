@@ -213,7 +213,10 @@ async fn the_recipe_of_0_1_5_runs_beside_every_whichever_starts_first() {
         fleet.wait_for(1, "effect 1").await;
         assert_eq!(effects(&fleet), ["0", "1"]);
         assert_eq!(fleet.count_of(&second, "start"), 1);
-        assert!(!fleet.read("log").contains(" failed"));
+        // The attribute refuses the result of a period that `every` has finished.
+        let log = fleet.read("log");
+        let mut failures = log.lines().filter(|line| line.contains(" failed"));
+        assert!(failures.all(|line| line.contains("a scheduled job stores")), "{log}");
     };
     tokio::join!(upgrade("old_job", "job"), upgrade("job", "old_job"));
 }

@@ -183,9 +183,12 @@ impl LeaderRequest {
         R: Future<Output = Result<(), E>> + Send + 'static,
         E: Display + 'static,
     {
-        let key = self.election.key;
-        let timeout = self.timeout;
-        self.run_duty(Steps { key, step, timeout })
+        let steps = Steps {
+            key: self.election.key,
+            step,
+            timeout: self.timeout,
+        };
+        self.run_duty(steps)
     }
 
     /// Starts the election in a task, and returns a handle that tells whether this instance leads.

@@ -336,10 +336,8 @@ impl<'a> LockRequest<'a> {
     /// // The database must reject this write if it has already seen a higher token.
     /// save_report(guard.fencing_token()).await?;
     /// // Unlike dropping the guard, this reports a lost lock.
-    /// match guard.release().await {
-    ///     Err(error @ (LockError::Lost { .. } | LockError::HoldCapReached { .. })) => Err(error.into()),
-    ///     _ => Ok(()), // The work is done, and the manager retries an unconfirmed release.
-    /// }
+    /// guard.release().await?;
+    /// # Ok(())
     /// # }
     /// ```
     ///

@@ -17,7 +17,7 @@ struct Quorum(Masters);
 
 impl Quorum {
     fn start() -> Self {
-        Self(Masters::with((0..5).map(|_| servers::least_rights(""))).as_user(USER))
+        Self(Masters::with((0..5).map(|_| servers::least_rights("+info"))).as_user(USER))
     }
 }
 

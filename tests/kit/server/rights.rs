@@ -1,6 +1,7 @@
 //! The rights from the documentation.
 
 /// The ACL rule of `docs/backends/redis.md` after the user's name and password, for locks of this application, word by word.
+/// It leaves out `+info`, which only a quorum can't do without.
 ///
 /// # Panics
 /// If the page has no such line.
@@ -13,6 +14,7 @@ pub fn documented_rights(app: &str, environment: &str) -> Vec<String> {
         .expect("the page has the line for the user `locks`");
     line.replace("app:prod", &format!("{app}:{environment}"))
         .split(' ')
+        .filter(|right| *right != "+info")
         .map(str::to_owned)
         .collect()
 }

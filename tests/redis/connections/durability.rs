@@ -4,7 +4,7 @@ use std::sync::atomic::{AtomicU32, Ordering::SeqCst};
 
 use futures_util::future::join_all;
 use lockruntime::{LockError, LockManager, distributed_lock};
-use tests::fault::Proxy;
+use tests::fault::{Close, Proxy};
 use tests::lockctl::lockctl;
 use tests::server::{Settings, manager_builder};
 use tests::{RedisServer, calls, logs, timing};
@@ -129,10 +129,9 @@ async fn a_check_without_an_answer_refuses_nothing_and_is_repeated() {
     let proxy = Proxy::before(&server.address());
     let locks = manager(&server.url_at(&proxy.address()));
     locks.health().await.unwrap();
-    let trap = proxy.hang_up_at(|request| request.is("INFO"));
+    let trap = proxy.swallow_request(|request| request.is("INFO"), Some(Close::Fin));
     locks.scope(pay(0)).await.unwrap();
     assert!(trap.is_sprung());
-    proxy.heal();
     let ids = AtomicU32::new(1);
     let is_refused = || async {
         let outcome = locks.scope(pay(ids.fetch_add(1, SeqCst).into())).await;

@@ -19,7 +19,7 @@ use crate::schema::script;
 ///
 /// ```no_run
 /// # async fn example() -> Result<(), Box<dyn std::error::Error>> {
-/// let url = "postgres://payments@localhost/payments";
+/// let url = "postgres://payments@localhost/payments?app=payments&env=prod";
 /// lockruntime::backend::postgres::migrate(url).await?;
 /// let locks = lockruntime::LockManager::from_url(url)?;
 /// # Ok(()) }

@@ -17,7 +17,7 @@ use crate::health::Finding;
 const INTERVAL: Duration = Duration::from_secs(60);
 /// How many keys one statement deletes. Each takes an advisory lock.
 const BATCH: u64 = 64;
-/// How the channel of a manager begins that has neither `app` nor `env`.
+/// How the channel of a manager begins whose names are `app` and `prod`, and so separate nothing.
 const UNNAMED: &str = "lib_lock_wake:app:prod:";
 
 pub(super) struct Sweeper {

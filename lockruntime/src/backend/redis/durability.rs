@@ -36,9 +36,8 @@ pub(super) async fn check(topology: &Topology) -> Result<(), BackendError> {
 }
 
 /// A replica can be promoted, so an operator must learn that calls would fail on it.
-pub(super) async fn check_replica(connection: &Connection) -> Option<Finding> {
-    let problem = describe_problem(&read_info(connection).await?)?;
-    Some(Finding::other(format!("this replica {problem}")))
+pub(super) async fn check_replica(connection: &Connection) -> Option<String> {
+    describe_problem(&read_info(connection).await?)
 }
 
 fn no_answer() -> BackendError {
@@ -48,7 +47,8 @@ fn no_answer() -> BackendError {
 /// The text is empty if the server doesn't tell, and `None` if there is no answer.
 async fn read_info(connection: &Connection) -> Option<String> {
     if connection.has_strict_proxy().await? {
-        return Some(String::new());
+        // One broken connection also looks like such a proxy, so this must not pass for good.
+        return None;
     }
     let command = redis::cmd("INFO");
     let reply = connection.within(REPLY_LIMIT, connection.send(&command));

@@ -116,12 +116,12 @@ impl RedisShared {
 
     /// Adds what would be wrong with a replica after its promotion to the error that it is one.
     async fn add_replica_problems(&self, error: BackendError) -> BackendError {
-        let findings = self.topology.health().await.unwrap_or_default().findings;
-        let is_problem = |finding: &&Finding| matches!(finding, Finding::Other { .. });
-        match findings.iter().find(is_problem) {
-            Some(problem) => BackendError::new(error.kind(), format!("{error}. Also, {problem}")),
-            None => error,
+        if let Some(supervisor) = self.topology.single()
+            && let Some(problem) = supervisor.find_replica_problem(CONNECT_LIMIT).await
+        {
+            return BackendError::new(error.kind(), format!("{error}. It also {problem}"));
         }
+        error
     }
 
     /// Checks each server that has locks.

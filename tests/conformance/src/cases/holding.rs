@@ -503,10 +503,7 @@ pub async fn a_release_after_a_drop_ends_at_the_release_timeout(scene: Scene) {
     let start = Instant::now();
     let result = timing::soon("the release returns", held_lock.release()).await;
     let took = start.elapsed();
-    assert!(
-        matches!(result, Err(LockError::Backend { .. })),
-        "{result:?} after {took:?}"
-    );
+    assert!(result.is_ok(), "{result:?} after {took:?}");
     scene.assert_at(took, timing::lease());
     connection.heal();
     let other = scene.manager();

@@ -21,7 +21,7 @@ pub(crate) async fn main() -> Result<(), Failure> {
     let locks = LockManager::from_env()?; // reads LOCK_URL
     let signal = lockruntime::web::shutdown_signal(); // SIGTERM or Ctrl-C
     // On the page: let worker = locks.every("job:report", Duration::from_secs(15 * 60))
-    // On the page: .limit(Duration::from_secs(5 * 60)).run(write_report);
+    // On the page: .run(write_report);
     let worker = run_recipe(locks.clone()).map(Ok::<(), LockError>);
     let budget = seconds(20); // your supervisor must wait longer
     Ok(locks.serve(signal, budget, |_stop| worker).await?)
@@ -37,7 +37,7 @@ pub(crate) async fn schedule(locks: LockManager) {
     let worker = locks
         // On the page: .every("job:report", Duration::from_secs(15 * 60))
         .every("job:report", period())
-        // On the page: .limit(Duration::from_secs(5 * 60))
+        // Not on the page:
         .limit(seconds(15))
         // Not on the page:
         .offset(read_offset())

@@ -35,7 +35,8 @@ pub(in crate::backend::redis) enum Failure {
     /// The user may connect, but lacks rights that every lock needs.
     Rights(Missing),
     /// The server at this address is a replica. Its host name may soon resolve to the master.
-    Replica(Box<Health>),
+    /// The text says how it could lose data after a promotion.
+    Replica(Box<Health>, Option<String>),
     /// None of the possible masters is one. A failover may still be running.
     NoMaster,
     /// The address of a cluster's node has gone to a server outside that cluster.
@@ -128,7 +129,7 @@ impl Failure {
             ),
             #[cfg(feature = "tls-no-provider")]
             Self::Tls(error) => server_error::tls(address, &error),
-            Self::Replica(_) => server_error::replica(address),
+            Self::Replica(..) => server_error::replica(address),
             Self::NoMaster => BackendError::new(
                 BackendErrorKind::NotReady,
                 format!(

@@ -207,7 +207,7 @@ pub(super) fn not_counted(left: Duration) -> BackendError {
     BackendError::new(
         BackendErrorKind::NotReady,
         format!(
-            "this master has restarted or lost its data, and may have lost a lock; it \
+            "this master has restarted or is without its data, and may have lost a lock; it \
              rejoins the quorum in {} s",
             left.as_millis().div_ceil(1_000)
         ),

@@ -180,11 +180,9 @@ impl Supervisor {
             connection.run = (run, started);
         }
         if rights.replica {
-            let mut health = health_check::query(&connection).await.unwrap_or_default();
-            health
-                .findings
-                .extend(durability::check_replica(&connection).await);
-            return Err(Failure::Replica(Box::new(health)));
+            let health = health_check::query(&connection).await.unwrap_or_default();
+            let problem = durability::check_replica(&connection).await;
+            return Err(Failure::Replica(Box::new(health), problem));
         }
         Ok(Connected {
             connection,

@@ -22,7 +22,7 @@ impl Supervisor {
                 health.findings = rights.findings();
                 return Ok(health);
             }
-            Err(Failure::Replica(health)) => return Ok(*health),
+            Err(Failure::Replica(health, _)) => return Ok(*health),
             Err(failure) => return Err(failure.into_error(self.name())),
         };
         let mut health = query(&connection).await.ok_or_else(|| {
@@ -35,6 +35,17 @@ impl Supervisor {
         health.findings.extend(self.credentials_findings());
         health.findings.extend(self.name_state.finding());
         Ok(health)
+    }
+
+    /// How the server could lose data, if it is a replica.
+    pub(in crate::backend::redis) async fn find_replica_problem(
+        &self,
+        limit: Duration,
+    ) -> Option<String> {
+        match self.try_connection(limit).await {
+            Err(Failure::Replica(_, problem)) => problem,
+            _ => None,
+        }
     }
 
     /// The findings that credentials can't be renewed at the moment.
