@@ -216,7 +216,10 @@ async fn the_recipe_of_0_1_5_runs_beside_every_whichever_starts_first() {
         // The attribute refuses the result of a period that `every` has finished.
         let log = fleet.read("log");
         let mut failures = log.lines().filter(|line| line.contains(" failed"));
-        assert!(failures.all(|line| line.contains("a scheduled job stores")), "{log}");
+        assert!(
+            failures.all(|line| line.contains("a scheduled job stores")),
+            "{log}"
+        );
     };
     tokio::join!(upgrade("old_job", "job"), upgrade("job", "old_job"));
 }

@@ -170,7 +170,8 @@ async fn virtual_time_looks_nothing_up() {
     let site = Site::new();
     let _server = site.start(2);
     let backend = backend_from_url(&format!("redis://{}", site.address())).unwrap();
-    let test = TestLocks::with(|builder| builder.backend(backend)).unwrap();
+    let test =
+        TestLocks::with(|builder| builder.backend(backend).app("app").environment("prod")).unwrap();
     calls::connect(test.manager()).await;
     test.manager().health().await.unwrap();
     let lookups = site.name.lookups();

@@ -39,7 +39,7 @@ fn drop_guards(locks: &LockManager, count: u32) {
 
 /// The server is paused, so its reply times out.
 fn release_in_vain(guard: LockGuard) {
-    assert!(!guard.blocking_release().unwrap_err().is_lost());
+    guard.blocking_release().unwrap();
 }
 
 pub(crate) fn run(name: &str, runtime: &Runtime) -> Outcome {
