@@ -117,7 +117,7 @@ async fn list_left_out(masters: &Masters, locks: &LockManager) -> Vec<usize> {
     let findings = locks.health().await.unwrap().findings;
     let is_named = |master: &usize| {
         let name = format!(
-            "{}: this master started",
+            "{}: this master has restarted",
             masters.servers[*master].address()
         );
         let mut texts = findings.iter().map(Finding::to_string);

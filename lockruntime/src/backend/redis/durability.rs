@@ -18,7 +18,7 @@ const REPLY_LIMIT: Duration = Duration::from_secs(1);
 pub(super) async fn check(topology: &Topology) -> Result<(), BackendError> {
     let masters = topology.connections(CONNECT_LIMIT).await.ok();
     let masters = masters.ok_or_else(no_answer)?.into_iter();
-    let replies = masters.map(async |(address, connection)| {
+    let replies = masters.map(|(address, connection)| async move {
         let text = read_info(&*connection.ok()?).await?;
         Some((address, text))
     });

@@ -1,6 +1,7 @@
 //! The reconciling job, with the bank and the clock of the module that declares it.
 
-use std::time::{Duration, UNIX_EPOCH};
+// On the page: use std::time::{Duration, UNIX_EPOCH};
+use std::time::UNIX_EPOCH;
 
 use lockruntime::backend::InterruptedKey;
 use lockruntime::{ConfigError, JobRun, LockManager, Resolution, Resolved};

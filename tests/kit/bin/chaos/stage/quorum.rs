@@ -7,7 +7,7 @@ use tests::chaos::now;
 use tests::chaos::plan::{CLOCK_FORWARD, Kind, Planned};
 use tests::fault::Proxy;
 use tests::server::Settings;
-use tests::{RedisServer, masters, timing};
+use tests::{RedisServer, masters, tidy, timing};
 
 use super::{Clock, Node, Stage};
 
@@ -60,16 +60,8 @@ impl Stage for Quorum {
         match planned.kind {
             Kind::MinorityPaused => pause(self.some(planned.choice, MINORITY), planned.length),
             Kind::MajorityPaused => pause(self.some(planned.choice, MAJORITY), planned.length),
-            Kind::MajorityRestarted => {
-                let mut nodes = self.some(planned.choice, MAJORITY);
-                for node in &mut nodes {
-                    node.server.kill();
-                }
-                timing::block(planned.length);
-                for node in &mut nodes {
-                    node.server.restart();
-                }
-            }
+            Kind::ServerRestarted => restart(self.some(planned.choice, 1), planned.length),
+            Kind::MajorityRestarted => restart(self.some(planned.choice, MAJORITY), planned.length),
             Kind::ScriptsFlushed => self.0.iter_mut().for_each(|node| node.disturb(planned)),
             Kind::ServerClockForward => {
                 for node in self.some(planned.choice, 1) {
@@ -86,6 +78,29 @@ impl Stage for Quorum {
             }
         }
         (from, now())
+    }
+}
+
+/// A restarted master would wait for longer than a run lasts, and leave it without locks to judge.
+/// These have lost nothing, so their markers get the new `run_id`, which spares them that wait.
+fn restart(mut nodes: Vec<&mut Node>, length: Duration) {
+    let mut markers = Vec::new();
+    for node in &mut nodes {
+        let raw = node.server.raw();
+        let key = raw.keys(&format!("*{}", tidy::MARKER)).pop();
+        markers.push(key.map(|key| (raw.run::<String>(&["GET", &key]), key)));
+        node.server.kill();
+    }
+    timing::block(length);
+    for (node, marker) in nodes.into_iter().zip(markers) {
+        node.server.restart();
+        let Some((value, key)) = marker else { continue };
+        let raw = node.server.raw();
+        let info: String = raw.run(&["INFO", "server"]);
+        let run_id = info.lines().find_map(|line| line.strip_prefix("run_id:"));
+        let (since, _) = value.split_once(' ').expect("a marker has two words");
+        let value = format!("{since} {}", run_id.expect("Redis shows it"));
+        raw.run::<()>(&["SET", &key, &value, "KEEPTTL"]);
     }
 }
 
