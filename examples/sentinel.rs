@@ -1,7 +1,7 @@
 //! Locks on the master that Sentinel names. A held lock survives a failover, because a replica has it.
 //!
 //! ```text
-//! LOCK_URL=redis+sentinel://127.0.0.1:26379,127.0.0.1:26380,127.0.0.1:26381/mymaster \
+//! LOCK_URL='redis+sentinel://127.0.0.1:26379,127.0.0.1:26380,127.0.0.1:26381/mymaster?app=examples&env=dev' \
 //!     cargo run -p examples --features topologies --example sentinel
 //! ```
 //!
@@ -10,12 +10,12 @@
 use std::error::Error;
 use std::time::Duration;
 
-use lockruntime::{LockError, LockManager};
+use lockruntime::LockManager;
 
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn Error>> {
     let url = std::env::var("LOCK_URL").map_err(
-        |_missing| "set LOCK_URL=redis+sentinel://host:26379,host:26379/mymaster and start again",
+        |_missing| "set LOCK_URL='redis+sentinel://host:26379,host:26379/mymaster?app=examples&env=dev' and start again",
     )?;
     // without this, a failover can lose a lock that was acquired in the last moment before it
     let locks = LockManager::builder()
@@ -39,14 +39,8 @@ async fn main() -> Result<(), Box<dyn Error>> {
             guard.is_held()
         ));
     }
-    match guard.release().await {
-        Err(error @ (LockError::Lost { .. } | LockError::HoldCapReached { .. })) => {
-            return Err(error.into());
-        }
-        // The work is done, and the manager retries this until the shutdown below has ended.
-        Err(error) => say(&format!("not released yet: {error}")),
-        Ok(()) => say("released"),
-    }
+    guard.release().await?;
+    say("released");
     locks.shutdown(Duration::from_secs(2)).await;
     Ok(())
 }

@@ -336,10 +336,8 @@ impl<'a> LockRequest<'a> {
     /// // The database must reject this write if it has already seen a higher token.
     /// save_report(guard.fencing_token()).await?;
     /// // Unlike dropping the guard, this reports a lost lock.
-    /// match guard.release().await {
-    ///     Err(error @ (LockError::Lost { .. } | LockError::HoldCapReached { .. })) => Err(error.into()),
-    ///     _ => Ok(()), // The work is done, and the manager retries an unconfirmed release.
-    /// }
+    /// guard.release().await?;
+    /// # Ok(())
     /// # }
     /// ```
     ///
@@ -556,6 +554,12 @@ impl<'a> LockRequest<'a> {
     pub(crate) fn with_own_log(mut self) -> Self {
         self.site = CallSite::SILENT;
         self.options.has_own_log = true;
+        self
+    }
+
+    /// Reports an `endless` call as stuck after this time, or after `warn_after` if that is longer.
+    pub(crate) fn stuck_after(mut self, time: Duration) -> Self {
+        self.options.stuck_after = Some(time);
         self
     }
 

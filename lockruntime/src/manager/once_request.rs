@@ -10,7 +10,7 @@ use crate::call::once::{OnceOutput, Storable, replay, stored};
 use crate::call::run;
 use crate::error::LockError;
 use crate::options::{Mode, OnInterrupted};
-use crate::stored::{OnceCall, OnceOptions};
+use crate::stored::{Function, OnceCall, OnceOptions};
 
 /// A request to run a function once per key, created by [`LockRequest::once`].
 ///
@@ -159,6 +159,7 @@ impl<'a, Choice> OnceRequest<'a, Choice> {
     /// The key is a period of `every`.
     pub(crate) fn for_period(mut self) -> OnceRequest<'a> {
         self.options.takes_effects = false;
+        self.options.function = Function::JOB;
         self.on_interrupted(OnInterrupted::Run)
     }
 

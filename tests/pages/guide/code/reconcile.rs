@@ -1,6 +1,7 @@
 //! The reconciling job, with the bank and the clock of the module that declares it.
 
-use std::time::{Duration, UNIX_EPOCH};
+// On the page: use std::time::{Duration, UNIX_EPOCH};
+use std::time::UNIX_EPOCH;
 
 use lockruntime::backend::InterruptedKey;
 use lockruntime::{ConfigError, JobRun, LockManager, Resolution, Resolved};
@@ -18,7 +19,7 @@ const LOOKUPS_PER_RUN: usize = 20;
 pub async fn run_job(locks: LockManager, bank: Bank) -> Result<(), ConfigError> {
     let job = locks.every("job:reconcile", seconds(60));
     let work = move |run| reconcile(locks.clone(), bank.clone(), run);
-    job.limit(Duration::MAX).run(work).await
+    job.run(work).await
 }
 
 pub(crate) async fn reconcile(
