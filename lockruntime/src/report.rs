@@ -1,16 +1,31 @@
 //! Locks as JSON, for `lockctl --json` and the dashboard. Times are in milliseconds, dates are RFC 3339 in UTC. Scripts depend on these names.
 
+use std::error::Error;
+use std::fmt::Write;
 use std::time::{Duration, SystemTime};
 
 use serde_json::{Value, json};
 
-#[cfg(feature = "cli")]
-use crate::backend::ServerInfo;
 use crate::backend::{
-    Held, Holder, InterruptedList, Inventory, Listed, LockState, RenewalState, Snapshot,
-    WaitingTicket,
+    Held, Holder, InterruptedList, Listed, LockState, RenewalState, Snapshot, WaitingTicket,
 };
+#[cfg(feature = "cli")]
+use crate::backend::{Inventory, ServerInfo};
 use crate::clock::{self, Moment};
+use crate::key::is_deceptive;
+use crate::lock_url::slipped;
+
+/// An error with all its sources, which have the address and the advice.
+pub(crate) fn explain(error: &dyn Error) -> String {
+    let mut text = error.to_string();
+    for source in std::iter::successors(error.source(), |&error| error.source()) {
+        let cause = source.to_string();
+        if !text.contains(&cause) {
+            text = format!("{text}: {}", slipped::hide_password(&cause));
+        }
+    }
+    text
+}
 
 /// The date of a moment, by this machine's clock.
 pub(crate) fn date(moment: Moment) -> SystemTime {
@@ -27,7 +42,7 @@ pub(crate) fn millis(time: Duration) -> u64 {
     u64::try_from(time.as_millis()).unwrap_or(u64::MAX)
 }
 
-fn holder(holder: Option<&Holder>) -> Value {
+pub(crate) fn holder(holder: Option<&Holder>) -> Value {
     holder.map_or(Value::Null, |holder| {
         json!({
             "host": &*holder.host_name,
@@ -74,7 +89,7 @@ fn held(held: &Held) -> Value {
 }
 
 /// One lock of a list.
-fn listed(lock: &Listed) -> Value {
+pub(crate) fn listed(lock: &Listed) -> Value {
     let (state, by, broken) = match &lock.state {
         LockState::Held(by) => ("held", Some(by), None),
         LockState::Free => ("free", None, None),
@@ -91,6 +106,7 @@ fn listed(lock: &Listed) -> Value {
 }
 
 /// A list of locks, and which servers are missing.
+#[cfg(feature = "cli")]
 pub(crate) fn list(inventory: &Inventory) -> Value {
     let locks: Vec<_> = inventory.locks.iter().map(listed).collect();
     json!({ "locks": locks, "gaps": inventory.gaps })
@@ -196,6 +212,29 @@ pub(crate) fn time(time: Duration) -> String {
     }
 }
 
+/// Quotes a text for a shell.
+pub(crate) fn word(text: &str) -> String {
+    let plain = |c: char| c.is_alphanumeric() && !is_deceptive(c) || "_-:./@%+,=".contains(c);
+    if !text.is_empty() && text.chars().all(plain) {
+        return text.to_owned();
+    }
+    if !text.contains(is_deceptive) {
+        return format!("'{}'", text.replace('\'', "'\\''"));
+    }
+    // as bytes, because the characters must neither reach the terminal nor get lost
+    let mut quoted = "$'".to_owned();
+    for c in text.chars() {
+        if plain(c) {
+            quoted.push(c);
+        } else {
+            for byte in c.encode_utf8(&mut [0; 4]).bytes() {
+                write!(quoted, "\\x{byte:02x}").expect("writing to a string never fails");
+            }
+        }
+    }
+    quoted + "'"
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -211,6 +250,22 @@ mod tests {
             (273_600_000, "3 d 4 h"),
         ] {
             assert_eq!(time(Duration::from_millis(millis)), text);
+        }
+    }
+
+    #[test]
+    fn a_key_is_one_word_for_a_shell() {
+        for (key, expected) in [
+            ("boleto:42", "boleto:42"),
+            ("operação:1", "operação:1"),
+            ("a b", "'a b'"),
+            ("$(reboot)", "'$(reboot)'"),
+            ("it's;x", "'it'\\''s;x'"),
+            ("a\u{202e}", "$'a\\xe2\\x80\\xae'"),
+            ("a\u{3164}", "$'a\\xe3\\x85\\xa4'"),
+            ("", "''"),
+        ] {
+            assert_eq!(word(key), expected);
         }
     }
 }

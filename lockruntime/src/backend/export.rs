@@ -45,7 +45,9 @@ pub enum Content {
     Result(Arc<[u8]>),
     /// The mark that ends last.
     Mark,
-    /// Data that no lock has written: another type, or a result without a TTL.
+    /// A result that has lost its TTL, as some migration tools leave it. It still stops retries.
+    WithoutTtl,
+    /// Data of a type that no lock writes.
     Foreign,
 }
 
@@ -67,6 +69,8 @@ pub struct Server {
     pub run_id: Option<String>,
     /// The server follows another one, and so may have dropped its own data.
     pub is_replica: bool,
+    /// The URL names this server alone, but it is a node of a cluster, with only some of its keys.
+    pub is_lone_node: bool,
     /// The server has evicted keys since it started.
     pub has_evicted: bool,
     /// Says that the server evicts keys, or that this couldn't be checked.

@@ -1,12 +1,14 @@
 //! Commands that `lockctl` advises. People paste them, so each must act on the lock that it is about, or on none.
 
-use std::fmt::Write;
 use std::io;
 
 use super::Screen;
 use super::args::StorageArguments;
+use crate::backend::InterruptedKey;
 use crate::key::is_deceptive;
 use crate::lock_url::slipped;
+use crate::report;
+pub(super) use crate::report::word;
 
 /// Stands for a URL that may have a password. A command that is pasted with it fails.
 const SAME_URL: &str = "THE_SAME_URL";
@@ -21,15 +23,8 @@ pub(super) struct Advice {
 impl Advice {
     pub(super) fn new(storage: &StorageArguments, (app, environment): (&str, &str)) -> Self {
         let url = url_option("--url", "LOCK_URL", storage.url.as_deref());
-        let advice = Self {
-            url,
-            ..Self::default()
-        };
-        // another terminal may have other variables, so only the defaults go without saying
-        if storage.app.is_none() && storage.env.is_none() && (app, environment) == ("app", "prod") {
-            return advice;
-        }
-        advice.in_system(app, environment)
+        let system = String::new();
+        Self { url, system }.in_system(app, environment)
     }
 
     pub(super) fn in_system(&self, app: &str, environment: &str) -> Self {
@@ -41,6 +36,12 @@ impl Advice {
             url: self.url.clone(),
             system: option("--app", app) + &option("--env", environment),
         }
+    }
+
+    /// The command that clears this mark, and no later one.
+    pub(super) fn not_done(&self, mark: &InterruptedKey) -> String {
+        let options = format!(" --not-done --expires {}", report::expiry(mark.ends));
+        self.command("resolve", &mark.key, &options)
     }
 
     /// `options` is empty, or begins with a space.
@@ -71,29 +72,6 @@ fn url_option(option: &str, variable: &str, url: Option<&str>) -> String {
         }
         Some(url) => format!(" {option} {}", word(url)),
     }
-}
-
-/// Quotes a text for a shell.
-pub(super) fn word(text: &str) -> String {
-    let plain = |c: char| c.is_alphanumeric() && !is_deceptive(c) || "_-:./@%+,=".contains(c);
-    if !text.is_empty() && text.chars().all(plain) {
-        return text.to_owned();
-    }
-    if !text.contains(is_deceptive) {
-        return format!("'{}'", text.replace('\'', "'\\''"));
-    }
-    // as bytes, because the characters must neither reach the terminal nor get lost
-    let mut quoted = "$'".to_owned();
-    for c in text.chars() {
-        if plain(c) {
-            quoted.push(c);
-        } else {
-            for byte in c.encode_utf8(&mut [0; 4]).bytes() {
-                write!(quoted, "\\x{byte:02x}").expect("writing to a string never fails");
-            }
-        }
-    }
-    quoted + "'"
 }
 
 /// Nothing was found for this key. If it looks pasted from a log, a file or `redis-cli`, says how to write it. The text itself is a valid
@@ -131,25 +109,4 @@ pub(super) fn about_pasted(
         screen.complaints,
         "lockctl: this key {what}; did you mean: {command}"
     )
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_key_is_one_word_for_a_shell() {
-        for (key, expected) in [
-            ("boleto:42", "boleto:42"),
-            ("operação:1", "operação:1"),
-            ("a b", "'a b'"),
-            ("$(reboot)", "'$(reboot)'"),
-            ("it's;x", "'it'\\''s;x'"),
-            ("a\u{202e}", "$'a\\xe2\\x80\\xae'"),
-            ("a\u{3164}", "$'a\\xe3\\x85\\xa4'"),
-            ("", "''"),
-        ] {
-            assert_eq!(word(key), expected);
-        }
-    }
 }

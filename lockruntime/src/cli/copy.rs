@@ -7,8 +7,9 @@ use futures_util::future::join;
 use tokio::sync::mpsc;
 
 use super::args::CopyArguments;
-use super::restore::{Described, Header, Origin, Restore, refuse};
+use super::restore::{Identity, Origin, Plan, Restore, explain_failure, refuse};
 use super::{MIN_WAIT, Outcome, Screen, Stop};
+use crate::backend::Listing;
 use crate::manager::{LockManager, read_url};
 
 /// `lockctl copy`.
@@ -17,11 +18,12 @@ pub(super) async fn copy(
     arguments: &CopyArguments,
     screen: &mut Screen<'_>,
 ) -> Outcome {
-    Described::check_kind(target, "the target")?;
+    Identity::check_kind(target, "the target")?;
     let source = open_source(target, arguments)?;
-    Described::check_kind(&source, "the source")?;
-    let to = Described::read(target, "the target").await?;
-    let from = Described::read(&source, "the source").await?;
+    Identity::check_kind(&source, "the source")?;
+    let to = Identity::read(target, "the target").await?;
+    let from = Identity::read(&source, "the source").await?;
+    from.check_is_whole()?;
     let mut warnings: Vec<_> = from.loss_warnings().collect();
     match from.is_same_as(&to) {
         Some(true) => {
@@ -37,7 +39,7 @@ pub(super) async fn copy(
                 .to_owned(),
         ),
     }
-    let header = Header {
+    let plan = Plan {
         origin: Origin::Server,
         writes: arguments.write,
         target: &to,
@@ -45,8 +47,9 @@ pub(super) async fn copy(
         source: from.to_json(),
         warnings,
     };
-    let mut restore = Restore::start(target, header, screen)?;
+    let mut restore = Restore::start(target, plan, screen)?;
 
+    let listing = Listing::new(source.prefix(), "*");
     let (sender, mut pages) = mpsc::channel(1);
     let write_all = async {
         while let Some(page) = pages.recv().await {
@@ -57,8 +60,11 @@ pub(super) async fn copy(
         // This ends the scan after an early stop.
         drop(pages);
     };
-    let (exported, ()) = join(source.export_results(Some(sender)), write_all).await;
-    let errors = exported.map_or_else(|error| vec![error.to_string()], |exported| exported.gaps);
+    let (exported, ()) = join(source.export(listing, sender), write_all).await;
+    let errors = exported.map_or_else(
+        |error| vec![explain_failure(&error)],
+        |exported| exported.gaps,
+    );
     let explain = |error| format!("the source wasn't read completely: {error}");
     let mut gaps: Vec<_> = errors.iter().map(explain).collect();
     if gaps.is_empty() {

@@ -31,6 +31,7 @@ mod with_sqlx {
     use crate::error::{BackendError, BackendErrorKind, ConfigError, LockError};
     use crate::lock_url::slipped;
     use crate::manager::LockManager;
+    use crate::report::explain;
     use crate::schema::checks;
     use crate::stored::StoredResult;
     use crate::transaction::Database;
@@ -83,7 +84,7 @@ mod with_sqlx {
             {
                 Err(LockError::Backend { source, .. })
                     if source.kind() == BackendErrorKind::Timeout
-                        || slipped::contains_password(&source.to_string()) =>
+                        || slipped::contains_password(&explain(&source)) =>
                 {
                     Err(Stop::Failed(self.explain(source).await, NO_REPLY))
                 }
@@ -110,20 +111,15 @@ mod with_sqlx {
             if let Some(sqlx::Error::PoolTimedOut) = error.source().and_then(|it| it.downcast_ref())
             {
                 // sqlx's pool retries a refused connection until its timeout, and discards the reason
-                return database
-                    .try_connect()
-                    .await
-                    .err()
-                    .unwrap_or(error)
-                    .to_string();
+                return explain(&database.try_connect().await.err().unwrap_or(error));
             }
             if error.kind() == BackendErrorKind::Timeout
                 && let Ok(reply) = database.ask(table_lock::QUERY).await
                 && let Ok(lock) = serde_json::from_str::<TableLock>(&reply)
             {
-                return format!("{error}. {}", lock.lines().join(" "));
+                return format!("{}. {}", explain(&error), lock.lines().join(" "));
             }
-            error.to_string()
+            explain(&error)
         }
 
         pub(in crate::cli) async fn close(self) {

@@ -37,8 +37,13 @@ pub(super) async fn list(locks: &LockManager, pattern: &str, screen: &mut Screen
 }
 
 fn write_keys(keys: &[InterruptedKey], screen: &mut Screen<'_>) -> io::Result<()> {
-    let rows: Vec<_> = keys.iter().map(row).collect();
-    let head = ["KEY", "MARK ENDS IN", "EXPIRES AT"];
+    let rows: Vec<_> = keys.iter().map(|entry| row(entry, screen)).collect();
+    let head = [
+        "KEY",
+        "MARK ENDS IN",
+        "EXPIRES AT",
+        "IF IT WASN'T DONE, AND NEVER WILL BE",
+    ];
     table(screen.out, screen.colored, &head, &rows)?;
     // A bank has no charge for an id that is still escaped, which would suggest `--not-done`.
     if keys.iter().any(|entry| entry.key.contains('%')) {
@@ -57,14 +62,14 @@ fn write_keys(keys: &[InterruptedKey], screen: &mut Screen<'_>) -> io::Result<()
         screen.out,
         "{} interrupted; each attempt started at its expiry less the TTL of `once`, unless \
          `record` made its mark. Wait until its request can't arrive any more, ask your bank what \
-         it did (an empty lookup is no proof), and then record that: {} with --done JSON, or with \
-         --not-done --expires TIME from this list",
+         it did (an empty lookup is no proof), and then record that with the command in its row \
+         or, if it was done, with: {}",
         keys.len(),
-        screen.advice.command("resolve", "KEY", "")
+        screen.advice.command("resolve", "KEY", " --done JSON")
     )
 }
 
-fn row(entry: &InterruptedKey) -> Vec<Cell> {
+fn row(entry: &InterruptedKey, screen: &Screen<'_>) -> Vec<Cell> {
     // People paste the key into `resolve`, so it is quoted if a table can't show it exactly.
     let key = if entry.key.contains(is_deceptive) || entry.key.trim() != entry.key {
         advice::word(&entry.key)
@@ -75,6 +80,7 @@ fn row(entry: &InterruptedKey) -> Vec<Cell> {
         cell(key),
         cell(time(entry.remaining)),
         cell(report::expiry(entry.ends)),
+        cell(screen.advice.not_done(entry)),
     ]
 }
 

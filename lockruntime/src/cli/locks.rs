@@ -69,7 +69,7 @@ async fn overview(
         overview.inventory = locks
             .list(pattern)
             .await
-            .map_err(|error| error.to_string())?;
+            .map_err(|error| report::explain(&error))?;
     }
     if let Some(database) = database {
         let listing = Listing::new(locks.prefix(), pattern);

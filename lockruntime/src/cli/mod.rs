@@ -6,10 +6,9 @@ mod bench;
 mod copy;
 mod database;
 mod doctor;
-#[cfg(feature = "dashboard")]
-mod hosts;
 mod interrupted;
 mod locks;
+mod names;
 mod record;
 mod release;
 mod render;
@@ -33,6 +32,7 @@ use clap::{CommandFactory, Parser};
 
 use crate::error::ConfigError;
 use crate::manager::LockManager;
+use crate::report::explain;
 use advice::Advice;
 use args::{Arguments, Command, StorageArguments};
 
@@ -122,13 +122,13 @@ impl From<io::Error> for Stop {
 
 impl From<ConfigError> for Stop {
     fn from(error: ConfigError) -> Self {
-        Self::Failed(error.to_string(), USAGE_ERROR)
+        Self::Failed(explain(&error), USAGE_ERROR)
     }
 }
 
 impl From<crate::error::BackendError> for Stop {
     fn from(error: crate::error::BackendError) -> Self {
-        Self::Failed(error.to_string(), NO_REPLY)
+        Self::Failed(explain(&error), NO_REPLY)
     }
 }
 
@@ -136,7 +136,7 @@ impl From<crate::error::LockError> for Stop {
     fn from(error: crate::error::LockError) -> Self {
         let misused = matches!(error, crate::error::LockError::InvalidKey { .. });
         Self::Failed(
-            error.to_string(),
+            explain(&error),
             if misused { USAGE_ERROR } else { NO_REPLY },
         )
     }
@@ -217,11 +217,12 @@ fn act(line: Arguments, screen: &mut Screen<'_>) -> Outcome {
         if let Command::Sweep { database } = &line.command {
             return sweep::sweep(database.url(), screen).await;
         }
+        names::require(&line.storage).await?;
         let locks = manager(&line.storage)?;
         if !locks.has_storage() && line.command.is_about_marks() {
             return Err(Stop::Failed(NO_MARKS.to_owned(), USAGE_ERROR));
         }
-        let database = line.command.database(locks.has_storage());
+        let database = line.command.database().map(str::to_owned);
         if !locks.has_storage() && database.is_none() {
             return Err(Stop::Failed(NO_STORAGE.to_owned(), USAGE_ERROR));
         }

@@ -1,8 +1,7 @@
-//! `release`: takes a lock from the given owner, and from nobody else. `forget`: deletes a stored result or a mark.
+//! `release`: takes a lock from the given owner, and from nobody else. `forget`: deletes a stored result.
 
 use super::database::Connection;
 use super::render::{self, clean};
-use super::resolve::warn_of_unchecked_mark;
 use super::{NOT_HELD, Outcome, SUCCESS, Screen, Stop, USAGE_ERROR, advice};
 use crate::backend::Released;
 use crate::manager::LockManager;
@@ -78,14 +77,15 @@ pub(super) async fn forget(
         None => None,
     };
     let is_claim = (committed.as_ref()).is_some_and(|it| stored::is_claim(&it.text));
-    let committed = committed.map(|it| it.keep);
-    let mark = locks.listed_mark(key).await?;
-    let result = locks.listed_result(key, true).await?.or(committed);
-    let forgotten = result.or(mark).is_some();
-    if mark.is_some() && result.is_none() {
-        warn_of_unchecked_mark(screen);
-    }
-    if !forgotten {
+    let stored_key = locks.stored_key_as_listed(key).await?;
+    let forgotten = committed.is_some() || locks.result_ttl(stored_key.clone()).await?.is_some();
+    // Deleting clears the marks too, and a mark without a result may belong to a retry that has
+    // paid since the operator looked.
+    let mut is_only_marked = false;
+    if forgotten {
+        locks.delete_result(stored_key).await?;
+    } else {
+        is_only_marked = locks.mark(stored_key).await?.is_some();
         advice::about_pasted(key, "forget", &advice::database(database), screen)?;
     }
     if screen.json {
@@ -95,14 +95,10 @@ pub(super) async fn forget(
         writeln!(
             screen.out,
             "forgot the {} of {}: the next call will run the function",
-            match result {
-                Some(_) if is_claim => "claim",
-                Some(_) => "result",
-                None => "interrupted attempt",
-            },
+            if is_claim { "claim" } else { "result" },
             clean(key)
         )?;
-    } else {
+    } else if !is_only_marked {
         let (app, environment) = locks.system();
         writeln!(
             screen.complaints,
@@ -111,7 +107,18 @@ pub(super) async fn forget(
             clean(key)
         )?;
     }
-    if database.is_none() && !screen.json {
+    if is_only_marked {
+        writeln!(
+            screen.complaints,
+            "lockctl: {} has no result, but the mark of an interrupted attempt, so nothing was \
+             changed. That attempt may have done its work, so find out, and record the answer with \
+             `resolve`. This prints the commands: {}",
+            clean(key),
+            screen
+                .advice
+                .command("show", key, &advice::database(database))
+        )?;
+    } else if database.is_none() && !screen.json {
         let hint = "if the function uses `within` or `transaction`, its result is in PostgreSQL: \
                     add --database URL";
         writeln!(screen.complaints, "lockctl: {hint}")?;

@@ -36,7 +36,7 @@ pub(super) async fn replace(
         return Err(refuse(why, USAGE_ERROR));
     }
     let stored_key = locks.stored_key_as_listed(key).await?;
-    let found = locks.replace_result(&stored_key, None).await?;
+    let found = locks.read_result(&stored_key).await?;
     let Replaced::Kept(old) = found else {
         return report(locks, key, &found, screen);
     };
@@ -51,7 +51,7 @@ pub(super) async fn replace(
         old,
         new: Arc::clone(&new),
     };
-    let replaced = locks.replace_result(&stored_key, Some(replacement)).await?;
+    let replaced = locks.replace_result(&stored_key, replacement).await?;
     // A request that was repeated after a failover finds its own write.
     if matches!(&replaced, Replaced::Kept(text) if *text == new) {
         return report(locks, key, &Replaced::Done, screen);

@@ -27,7 +27,16 @@ pub(super) async fn resolve(
 ) -> Outcome {
     let resolution = match &answer.done {
         Some(json) => Resolution::Done(json.as_deref().map(check_value).transpose()?),
-        None => Resolution::NotDone,
+        None if expires.is_some() => Resolution::NotDone,
+        None => {
+            let message = format!(
+                "nothing was changed: --not-done requires --expires, so that it can't clear the \
+                 mark of a retry that has paid since you looked. This prints the whole command; \
+                 ask your bank after you have run it: {}",
+                screen.advice.command("show", key, "")
+            );
+            return Err(Stop::Failed(message, USAGE_ERROR));
+        }
     };
     let has_value = matches!(resolution, Resolution::Done(Some(_)));
     let stored_key = locks.stored_key_as_listed(key).await?;
@@ -51,9 +60,6 @@ pub(super) async fn resolve(
     };
     if resolved == Resolved::NotMarked {
         advice::about_pasted(key, "resolve", &options(answer, expires), screen)?;
-    }
-    if resolved == Resolved::NotDone && expires.is_none() {
-        warn_of_unchecked_mark(screen);
     }
     if screen.json {
         let value = json!({ "key": key, "resolved": code == SUCCESS, "outcome": outcome });
@@ -91,7 +97,7 @@ pub(super) async fn resolve(
             "lockctl: {key} is locked, so nothing was changed. A retry may be doing the work now, \
              or a dead holder's lease hasn't expired yet, so check the outcome again once the key is free: {show}"
         ),
-        Resolved::NotMarked if locks.result(stored_key, false).await?.is_some() => writeln!(
+        Resolved::NotMarked if locks.result_ttl(stored_key).await?.is_some() => writeln!(
             screen.complaints,
             "lockctl: {key} has a result already, so nothing was changed, and retries don't run \
              the function. To see what you can do: {show}"
@@ -128,18 +134,6 @@ async fn try_resolve(
     Ok((!is_other_mark).then_some(resolved))
 }
 
-/// Warns that a mark was cleared without `--expires`, which stays optional for existing scripts.
-pub(super) fn warn_of_unchecked_mark(screen: &mut Screen<'_>) {
-    // The mark is gone, so a closed stderr must not keep the command from reporting that.
-    drop(writeln!(
-        screen.complaints,
-        "lockctl: warning: the mark was cleared without a check of its expiry, so it may have \
-         belonged to a newer attempt than you asked your bank about, and a retry could pay twice. \
-         Ask again now. In future, use `resolve --not-done --expires TIME`, with a time that \
-         `ls --interrupted` printed before you asked"
-    ));
-}
-
 /// Whether a mark that has just been read with this `ttl` ends at `time`.
 fn ends_at(time: SystemTime, ttl: Duration) -> bool {
     let distance = match report::date(clock::now() + ttl).duration_since(time) {
@@ -153,7 +147,6 @@ fn ends_at(time: SystemTime, ttl: Duration) -> bool {
 fn options(answer: &Answer, expires: Option<SystemTime>) -> String {
     let guard = match expires {
         Some(time) => format!(" --expires {}", humantime::format_rfc3339_seconds(time)),
-        None if answer.done.is_none() => " --expires TIME".to_owned(),
         None => String::new(),
     };
     match &answer.done {

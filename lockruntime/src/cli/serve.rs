@@ -7,7 +7,7 @@ use crate::manager::LockManager;
 #[cfg(feature = "dashboard")]
 /// `lockctl serve`.
 pub(super) async fn serve(locks: LockManager, page: Page, screen: &mut Screen<'_>) -> Outcome {
-    use super::{SUCCESS, Stop, USAGE_ERROR, hosts};
+    use super::{SUCCESS, Stop, USAGE_ERROR};
     use crate::web::Dashboard;
 
     let listen = page.listen;
@@ -27,7 +27,10 @@ pub(super) async fn serve(locks: LockManager, page: Page, screen: &mut Screen<'_
     if page.allow_release {
         dashboard = dashboard.allow_release();
     }
-    let served = axum::serve(listener, hosts::only(dashboard.into_router(), page.host));
+    for name in &page.host {
+        dashboard = dashboard.allow_host(name);
+    }
+    let served = axum::serve(listener, dashboard.into_router());
     // open pages would keep the server running
     futures_util::future::select(
         std::pin::pin!(served.into_future()),

@@ -2,9 +2,11 @@
 
 #[cfg(feature = "cli")]
 use std::collections::BTreeSet;
-#[cfg(feature = "dashboard")]
+#[cfg(any(feature = "cli", feature = "dashboard"))]
 use std::time::Duration;
 
+#[cfg(feature = "cli")]
+use crate::backend::export::Entry;
 use crate::backend::{InterruptedList, Inventory, Listing, ServerInfo, Snapshot};
 use crate::error::{BackendError, LockError};
 use crate::key::LockKey;
@@ -57,19 +59,24 @@ impl LockManager {
         let long = LockKey::as_listed(text).filter(|_| text.len() > self.key_limit());
         if let Some(key) = long
             && (self.mark(key.clone()).await?.is_some()
-                || self.result(key.clone(), false).await?.is_some())
+                || self.result_ttl(key.clone()).await?.is_some())
         {
             return Ok(key);
         }
         self.key_as_listed(text)
     }
 
+    /// Unlike [`snapshot`](Self::snapshot), this never tries a second reading of the text, which
+    /// could show the holder of another key.
+    #[cfg(feature = "dashboard")]
+    pub(crate) async fn listed_snapshot(&self, key: &str) -> Result<Snapshot, LockError> {
+        let (key, listed) = self.named(key)?;
+        self.read_snapshot(listed.unwrap_or(key)).await
+    }
+
     async fn read_snapshot(&self, key: LockKey) -> Result<Snapshot, LockError> {
-        let record = self.inner.naming.record(&key);
-        self.watchdog()
-            .call(move |backend| backend.snapshot(&record))
+        self.ask_about(key, |backend, record| backend.snapshot(record))
             .await
-            .map_err(|source| LockError::from_backend(key, Mode::Queue, source))
     }
 
     /// Lists the locks in this manager's `app` and `environment` that are held or have waiters,
@@ -216,6 +223,43 @@ impl LockManager {
             .await;
         let entries = listed.unwrap_or_default().keys;
         self.other_systems(entries.into_iter().map(|entry| entry.key), pattern)
+    }
+
+    /// Every `app` and `env` that has a lock, a mark or, on Redis, a result. Only a hint, so it
+    /// ignores errors, and stops after `limit`.
+    #[cfg(feature = "cli")]
+    pub(crate) async fn find_systems(&self, limit: Duration) -> BTreeSet<(String, String)> {
+        let everything = || Listing::new("lib_lock:", "*");
+        let mut systems = BTreeSet::new();
+        let mut add = |name: &str| {
+            let mut parts = name.splitn(3, ':').map(str::to_owned);
+            systems.extend(parts.next().zip(parts.next()));
+        };
+        let search = async {
+            let watchdog = self.watchdog();
+            let locks = watchdog.call(move |backend| backend.list(everything()));
+            let Ok(inventory) = locks.await else {
+                return;
+            };
+            for lock in inventory.locks {
+                add(&lock.key);
+            }
+            let marks = watchdog.call(move |backend| backend.list_interrupted(everything()));
+            for mark in marks.await.unwrap_or_default().keys {
+                add(&mark.key);
+            }
+            let (sender, mut pages) = tokio::sync::mpsc::channel::<Vec<Entry>>(1);
+            let read_all = async {
+                while let Some(page) = pages.recv().await {
+                    for entry in page {
+                        add(&entry.key);
+                    }
+                }
+            };
+            drop(futures_util::future::join(self.export(everything(), sender), read_all).await);
+        };
+        crate::clock::within(limit, search).await;
+        systems
     }
 
     /// The other systems among names of the form `app:environment:key` whose key matches.

@@ -9,19 +9,17 @@
 //!
 //! The future can be dropped at any point, because that releases the lock without an answer.
 
-use std::sync::Arc;
 use std::time::Duration;
 
-use super::{LockManager, NamedKey};
-use crate::acquisition::ReleaseOutcome;
+use super::LockManager;
+use super::results::Write;
 use crate::backend::InterruptedKey;
 use crate::call::once::Storable;
-use crate::call::{nesting, run};
 use crate::clock::{self, Moment};
 use crate::error::LockError;
 use crate::key::LockKey;
-use crate::options::{AcquireOptions, Mode};
-use crate::stored::{LARGEST_VALUE, OnceCall, OnceOptions, StoredResult};
+use crate::options::Mode;
+use crate::stored::{LARGEST_VALUE, StoredResult};
 use crate::telemetry::{self, CallSite, NO_TEMPLATE};
 
 /// The TTL of the call's own mark, which is the shortest possible one (invariant 3).
@@ -202,31 +200,15 @@ impl LockManager {
         is_expected: impl FnOnce(Moment, Duration) -> bool,
         ask: impl Future<Output = Result<Resolution<Option<Vec<u8>>>, E>>,
     ) -> Result<Result<Resolved, E>, LockError> {
-        let options = AcquireOptions {
-            mode: Mode::Reject,
-            ..AcquireOptions::default()
-        };
         if !self.capabilities().marks {
             return Err(LockError::Unsupported {
                 key,
-                mode: options.mode,
+                mode: Mode::Reject,
                 what: "marks of interrupted attempts, which `resolve` needs",
             });
         }
-        let named = NamedKey {
-            key: key.clone(),
-            template: NO_TEMPLATE,
-        };
-        let call = Arc::new(OnceCall::new(OnceOptions {
-            takes_effects: false,
-            ..OnceOptions::new(OWN_MARK_TTL)
-        }));
-        let specs = self.spec_of_one(named, options, "resolve".into())?;
-        let specs = self.with_once(specs, Arc::clone(&call))?;
-
-        // This is set once the release has an answer to carry.
-        let mut answered_under = None;
-        let function = Box::pin(async {
+        let write = Write::new("resolve", OWN_MARK_TTL);
+        let function = async {
             let asked_at = clock::now();
             // Invariant 1.
             let Some(ttl) = self.mark(key.clone()).await? else {
@@ -240,31 +222,25 @@ impl LockManager {
             let (result, resolved) = match ask.await {
                 Ok(Resolution::Done(json)) => {
                     // A holder's result would replace a late one, which also has its fingerprint.
-                    let stored = self.result(key.clone(), false).await;
+                    let stored = self.result_ttl(key.clone()).await;
                     if stored.map_err(LockError::after_work)?.is_some() {
                         return Ok(Ok(Resolved::NotMarked));
                     }
-                    let text = call.text(json);
+                    let text = write.call.text(json);
                     (Some(StoredResult { text, keep: ttl }), Resolved::Done)
                 }
                 Ok(Resolution::NotDone) => (None, Resolved::NotDone),
                 Err(error) => return Ok(Err(error)),
             };
             // Invariant 2.
-            call.succeed_elsewhere(result, read_at);
-            answered_under = nesting::current();
+            write.succeed(result, read_at);
             Ok(Ok(resolved))
-        });
-        let outcome = run::run_under(self.watchdog().clone(), specs, function, false).await;
-
-        // Other calls ignore a failed release, but here the release is all that the caller wants.
-        if let Some(lock) = answered_under {
-            let hold = lock.first();
-            let released = hold.acquisition.outcome();
-            hold.released(released.unwrap_or(ReleaseOutcome::Unconfirmed), None)?;
-            telemetry::resolved(&key, call.result_size().is_some());
+        };
+        let outcome = self.run_write(&key, &write, function).await?;
+        if write.is_made() {
+            telemetry::resolved(&key, write.call.result_size().is_some());
         }
-        match outcome.flatten() {
+        match outcome {
             Err(LockError::Busy { .. }) => Ok(Ok(Resolved::Busy)),
             Err(LockError::AlreadyDone { .. } | LockError::NoResult { .. }) => {
                 Ok(Ok(Resolved::NotMarked))

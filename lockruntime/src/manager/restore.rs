@@ -14,19 +14,17 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use tokio::sync::mpsc::Sender;
+
+use super::LockManager;
 use super::resolve::OWN_MARK_TTL;
-use super::{LockManager, NamedKey};
-use crate::acquisition::ReleaseOutcome;
-use crate::backend::export::{Entry, Export, Exported};
+use super::results::Write;
+use crate::backend::export::{Entry, Export, Exported, Server};
 use crate::backend::{Listing, Replaced};
-use crate::call::{nesting, run};
 use crate::clock::{self, Moment};
 use crate::error::{BackendError, LockError};
-use crate::guard::KeyHold;
 use crate::key::LockKey;
-use crate::options::{AcquireOptions, Mode};
-use crate::stored::{LARGE_RESULT, OnceCall, OnceOptions, StoredResult};
-use crate::telemetry::NO_TEMPLATE;
+use crate::stored::{LARGE_RESULT, StoredResult};
 
 /// For how long a command that is killed keeps its keys locked. It outlasts the stall that
 /// `lockctl` waits for.
@@ -44,20 +42,19 @@ pub(crate) enum Found {
 }
 
 impl LockManager {
-    /// Reads what a key has. A result can be large, so this only fetches it if you `compare` it.
-    pub(crate) async fn find_stored(
-        &self,
-        key: &LockKey,
-        compare: bool,
-    ) -> Result<Found, LockError> {
-        let has_result =
-            async || Ok::<_, LockError>(self.result(key.clone(), false).await?.is_some());
-        if !compare && has_result().await? {
+    /// Reads what a key has, without the bytes of its result, which can be large.
+    pub(crate) async fn find_stored(&self, key: &LockKey) -> Result<Found, LockError> {
+        if self.result_ttl(key.clone()).await?.is_some() {
             return Ok(Found::Result(None));
         }
-        Ok(match self.replace_result(key, None).await? {
+        self.fetch_stored(key).await
+    }
+
+    /// Reads what a key has, with the bytes of its result unless the key is locked.
+    pub(crate) async fn fetch_stored(&self, key: &LockKey) -> Result<Found, LockError> {
+        Ok(match self.read_result(key).await? {
             Replaced::Kept(text) => Found::Result(Some(text)),
-            Replaced::Held if has_result().await? => Found::Result(None),
+            Replaced::Held if self.result_ttl(key.clone()).await?.is_some() => Found::Result(None),
             Replaced::Held => Found::Locked,
             Replaced::Missing | Replaced::Done => match self.mark(key.clone()).await? {
                 Some(ttl) => Found::Mark(Some(clock::now() + ttl)),
@@ -66,99 +63,89 @@ impl LockManager {
         })
     }
 
-    /// Stores a result, or a mark if there is no `text`, unless the key has a result or is locked.
+    /// Stores a result, unless the key has one or is locked.
     ///
     /// A backend that keeps refusing a large result gets it without its value, so read that back.
-    pub(crate) async fn restore(
+    pub(crate) async fn restore_result(
         &self,
         key: &LockKey,
-        text: Option<&Arc<[u8]>>,
+        text: &Arc<[u8]>,
         ttl: Duration,
     ) -> Result<Found, LockError> {
         let started = clock::now();
-        // Invariant 1.
-        let options = AcquireOptions {
-            mode: Mode::Reject,
-            lease: Some(RESTORE_LEASE),
-            ..AcquireOptions::default()
+        // Invariant 2.
+        let mut write = Write::new("restore", OWN_MARK_TTL);
+        // Each refusal of a large value closes the connection, until the watchdog leaves the value
+        // out. That would fail the next keys, and the caller couldn't tell what was stored.
+        write.grace = (text.len() > LARGE_RESULT).then_some(RESTORE_LEASE);
+        let result = StoredResult {
+            text: Arc::clone(text),
+            keep: ttl,
         };
-        let named = NamedKey {
-            key: key.clone(),
-            template: NO_TEMPLATE,
-        };
-        // Invariants 2 and 4.
-        let mark_ttl = if text.is_some() { OWN_MARK_TTL } else { ttl };
-        let call = Arc::new(OnceCall::new(OnceOptions {
-            takes_effects: false,
-            ..OnceOptions::new(mark_ttl)
-        }));
-        let specs = self.spec_of_one(named, options, "restore".into())?;
-        let specs = self.with_once(specs, Arc::clone(&call))?;
+        self.restore(key, write, |write| write.succeed(Some(result), started))
+            .await
+    }
 
-        // This is set once the release has something to store.
-        let mut written_under = None;
-        let function = Box::pin(async {
+    /// Stores a mark, unless the key has a result or is locked.
+    pub(crate) async fn restore_mark(
+        &self,
+        key: &LockKey,
+        ttl: Duration,
+    ) -> Result<Found, LockError> {
+        let started = clock::now();
+        // Invariant 4.
+        let write = Write::new("restore", ttl);
+        self.restore(key, write, |write| write.interrupt(started))
+            .await
+    }
+
+    async fn restore(
+        &self,
+        key: &LockKey,
+        mut write: Write,
+        make: impl FnOnce(&Write),
+    ) -> Result<Found, LockError> {
+        write.lease = Some(RESTORE_LEASE);
+        let function = async {
             let mut found = Found::Nothing;
-            if call.found_mark() {
+            if write.call.found_mark() {
                 // Invariant 3.
-                if self.result(key.clone(), false).await?.is_some() {
+                if self.result_ttl(key.clone()).await?.is_some() {
                     return Ok(None);
                 }
                 found = Found::Mark(None);
             }
-            match text.cloned() {
-                Some(text) => {
-                    call.succeed_elsewhere(Some(StoredResult { text, keep: ttl }), started)
-                }
-                None => call.begin(started),
-            }
-            written_under = nesting::current();
+            make(&write);
             Ok(Some(found))
-        });
-        let outcome = run::run_under(self.watchdog().clone(), specs, function, false).await;
-
-        // Other calls ignore a failed release, but here the release is all that the caller wants.
-        if let Some(lock) = written_under {
-            await_release(lock.first(), text.map_or(0, |text| text.len())).await?;
-        }
-        match outcome.flatten() {
+        };
+        // Invariant 1.
+        match self.run_write(key, &write, function).await? {
             Ok(Some(found)) => Ok(found),
             Err(LockError::Busy { .. }) => Ok(Found::Locked),
             Err(LockError::AlreadyDone { value, .. }) => Ok(Found::Result(Some(value.into_text()))),
-            Ok(None) | Err(LockError::NoResult { .. }) => {
-                Ok(match self.replace_result(key, None).await? {
-                    Replaced::Kept(text) => Found::Result(Some(text)),
-                    Replaced::Held | Replaced::Missing | Replaced::Done => Found::Locked,
-                })
-            }
+            Ok(None) | Err(LockError::NoResult { .. }) => Ok(match self.read_result(key).await? {
+                Replaced::Kept(text) => Found::Result(Some(text)),
+                Replaced::Held | Replaced::Missing | Replaced::Done => Found::Locked,
+            }),
             Err(error) => Err(error),
         }
     }
 
-    /// Sends all results and marks to `pages`. Without those, it only describes the servers.
-    pub(crate) async fn export_results(
+    /// Describes the servers that store results.
+    pub(crate) async fn describe_servers(&self) -> Result<Vec<Server>, BackendError> {
+        let exported = self.watchdog().call(|backend| backend.export_results(None));
+        Ok(exported.await?.servers)
+    }
+
+    /// Sends the results and marks of `listing` to `pages`.
+    pub(crate) async fn export(
         &self,
-        pages: Option<tokio::sync::mpsc::Sender<Vec<Entry>>>,
+        listing: Listing,
+        pages: Sender<Vec<Entry>>,
     ) -> Result<Exported, BackendError> {
-        let listing = Listing::new(self.prefix(), "*");
-        let export = pages.map(|pages| Export { listing, pages });
+        let export = Export { listing, pages };
         self.watchdog()
-            .call(move |backend| backend.export_results(export))
+            .call(move |backend| backend.export_results(Some(export)))
             .await
     }
-}
-
-/// Fails unless the backend has confirmed the release of a result with `size` bytes.
-async fn await_release(hold: &KeyHold, size: usize) -> Result<(), LockError> {
-    let acquisition = &hold.acquisition;
-    let outcome = acquisition.outcome().unwrap_or(ReleaseOutcome::Unconfirmed);
-    // Each refusal of a large value closes the connection, until the watchdog leaves the value
-    // out. That would fail the next keys, and the caller couldn't tell what was stored.
-    if outcome == ReleaseOutcome::Unconfirmed && size > LARGE_RESULT {
-        let has_left = acquisition.changed(|| (!acquisition.is_leaving()).then_some(()));
-        if clock::within(RESTORE_LEASE, has_left).await.is_some() {
-            return Ok(());
-        }
-    }
-    hold.released(outcome, None)
 }

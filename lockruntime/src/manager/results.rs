@@ -1,13 +1,90 @@
-//! Reads, replaces and deletes the results and marks that `once` keeps in the backend.
+//! Reads, writes and deletes the results and marks that `once` keeps in the backend.
 
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use super::{LockManager, NamedKey};
+use crate::acquisition::ReleaseOutcome;
+use crate::backend::{Backend, BoxFuture};
 #[cfg(feature = "cli")]
 use crate::backend::{Replaced, Replacement};
-use crate::error::LockError;
+use crate::call::{nesting, run};
+use crate::clock::{self, Moment};
+use crate::error::{BackendError, LockError};
+use crate::guard::HeldLock;
 use crate::key::LockKey;
-use crate::manager::LockManager;
-use crate::options::Mode;
+use crate::options::{AcquireOptions, Mode};
+use crate::stored::{OnceCall, OnceOptions, StoredResult};
+use crate::telemetry::NO_TEMPLATE;
+
+/// A call with `once` that only exists for what its release stores. It is in reject mode, so it
+/// never waits, and a key that has a result never gives it the lock.
+pub(super) struct Write {
+    name: &'static str,
+    pub(super) call: Arc<OnceCall>,
+    pub(super) lease: Option<Duration>,
+    /// For how long an unconfirmed release may still be repeated before it counts as failed. The
+    /// caller must then read back what was stored.
+    pub(super) grace: Option<Duration>,
+    /// This is set once the release has something to store.
+    made_under: OnceLock<HeldLock>,
+}
+
+impl Write {
+    pub(super) fn new(name: &'static str, mark_ttl: Duration) -> Self {
+        let options = OnceOptions {
+            takes_effects: false,
+            ..OnceOptions::new(mark_ttl)
+        };
+        Self {
+            name,
+            call: Arc::new(OnceCall::new(options)),
+            lease: None,
+            grace: None,
+            made_under: OnceLock::new(),
+        }
+    }
+
+    /// Makes the release remove the key's marks, and store any `result`, whose TTL starts `at`.
+    pub(super) fn succeed(&self, result: Option<StoredResult>, at: Moment) {
+        self.call.succeed_elsewhere(result, at);
+        self.note_lock();
+    }
+
+    /// Makes the release keep the call's own mark.
+    #[cfg(feature = "cli")]
+    pub(super) fn interrupt(&self, at: Moment) {
+        self.call.begin(at);
+        self.note_lock();
+    }
+
+    fn note_lock(&self) {
+        if let Some(lock) = nesting::current() {
+            self.made_under.get_or_init(|| lock);
+        }
+    }
+
+    pub(super) fn is_made(&self) -> bool {
+        self.made_under.get().is_some()
+    }
+
+    /// Other calls ignore a failed release, but here the release is all that the caller wants.
+    async fn confirm(&self) -> Result<(), LockError> {
+        let Some(lock) = self.made_under.get() else {
+            return Ok(());
+        };
+        let hold = lock.first();
+        let acquisition = &hold.acquisition;
+        let outcome = acquisition.outcome().unwrap_or(ReleaseOutcome::Unconfirmed);
+        if let (ReleaseOutcome::Unconfirmed, Some(grace)) = (outcome, self.grace) {
+            let has_left = acquisition.changed(|| (!acquisition.is_leaving()).then_some(()));
+            if clock::within(grace, has_left).await.is_some() {
+                return Ok(());
+            }
+        }
+        hold.released(outcome, None)
+    }
+}
 
 impl LockManager {
     /// Returns the remaining TTL of the result that `once` has stored for this key.
@@ -24,7 +101,7 @@ impl LockManager {
     ///
     /// Same as [`snapshot`](Self::snapshot).
     pub async fn stored_result(&self, key: &str) -> Result<Option<Duration>, LockError> {
-        self.result(self.key_by_hand(key)?, false).await
+        self.result_ttl(self.key_by_hand(key)?).await
     }
 
     /// Returns the remaining TTL of the [mark](crate::guide::once#after-an-interrupted-attempt)
@@ -71,55 +148,80 @@ impl LockManager {
     pub async fn forget_result(&self, key: &str) -> Result<bool, LockError> {
         let key = self.key_by_hand(key)?;
         let mark = self.mark(key.clone()).await?;
-        Ok(self.result(key, true).await?.or(mark).is_some())
+        Ok(self.delete_result(key).await?.or(mark).is_some())
     }
 
-    /// The result of a key as lists and logs show it. Never tries a second reading of the text, which could delete another key's result.
+    /// Reads the bytes of a result, unless its key is locked.
     #[cfg(feature = "cli")]
-    pub(crate) async fn listed_result(
-        &self,
-        key: &str,
-        forget: bool,
-    ) -> Result<Option<Duration>, LockError> {
-        self.result(self.key_as_listed(key)?, forget).await
+    pub(crate) async fn read_result(&self, key: &LockKey) -> Result<Replaced, LockError> {
+        self.ask_about(key.clone(), |backend, record| {
+            backend.replace_result(record, None)
+        })
+        .await
     }
 
-    /// The same for the mark of an interrupted attempt.
-    #[cfg(feature = "cli")]
-    pub(crate) async fn listed_mark(&self, key: &str) -> Result<Option<Duration>, LockError> {
-        self.mark(self.key_as_listed(key)?).await
-    }
-
-    /// Without a `replacement`, this only reads the result.
     #[cfg(feature = "cli")]
     pub(crate) async fn replace_result(
         &self,
         key: &LockKey,
-        replacement: Option<Replacement>,
+        replacement: Replacement,
     ) -> Result<Replaced, LockError> {
-        let record = self.inner.naming.record(key);
-        self.watchdog()
-            .call(move |backend| backend.replace_result(&record, replacement))
-            .await
-            .map_err(|source| LockError::from_backend(key.clone(), Mode::Queue, source))
+        self.ask_about(key.clone(), |backend, record| {
+            backend.replace_result(record, Some(replacement))
+        })
+        .await
     }
 
     pub(crate) async fn mark(&self, key: LockKey) -> Result<Option<Duration>, LockError> {
-        let record = self.inner.naming.record(&key);
-        self.watchdog()
-            .call(move |backend| backend.mark(&record))
+        self.ask_about(key, |backend, record| backend.mark(record))
             .await
-            .map_err(|source| LockError::from_backend(key, Mode::Queue, source))
     }
 
-    pub(crate) async fn result(
+    pub(crate) async fn result_ttl(&self, key: LockKey) -> Result<Option<Duration>, LockError> {
+        self.ask_about(key, |backend, record| backend.result(record, false))
+            .await
+    }
+
+    /// Deletes the marks too, and returns the TTL that the result had left.
+    pub(crate) async fn delete_result(&self, key: LockKey) -> Result<Option<Duration>, LockError> {
+        self.ask_about(key, |backend, record| backend.result(record, true))
+            .await
+    }
+
+    /// Runs `function` under the key's lock, and returns the call's outcome. The outer error means
+    /// that the call couldn't start, or that the backend hasn't confirmed its write.
+    pub(super) async fn run_write<T>(
+        &self,
+        key: &LockKey,
+        write: &Write,
+        function: impl Future<Output = Result<T, LockError>>,
+    ) -> Result<Result<T, LockError>, LockError> {
+        let options = AcquireOptions {
+            mode: Mode::Reject,
+            lease: write.lease,
+            ..AcquireOptions::default()
+        };
+        let named = NamedKey {
+            key: key.clone(),
+            template: NO_TEMPLATE,
+        };
+        let specs = self.spec_of_one(named, options, write.name.into())?;
+        let specs = self.with_once(specs, Arc::clone(&write.call))?;
+        let function = Box::pin(function);
+        let outcome = run::run_under(self.watchdog().clone(), specs, function, false).await;
+        write.confirm().await?;
+        Ok(outcome.flatten())
+    }
+
+    /// Sends one request for the key's record.
+    pub(super) async fn ask_about<T: Send + 'static>(
         &self,
         key: LockKey,
-        forget: bool,
-    ) -> Result<Option<Duration>, LockError> {
+        request: impl FnOnce(&dyn Backend, &str) -> BoxFuture<Result<T, BackendError>> + Send + 'static,
+    ) -> Result<T, LockError> {
         let record = self.inner.naming.record(&key);
         self.watchdog()
-            .call(move |backend| backend.result(&record, forget))
+            .call(move |backend| request(backend, &record))
             .await
             .map_err(|source| LockError::from_backend(key, Mode::Queue, source))
     }

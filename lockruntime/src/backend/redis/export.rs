@@ -7,7 +7,6 @@ use std::collections::{BTreeSet, HashSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::future::try_join_all;
 use futures_util::stream::{self, StreamExt, TryStreamExt};
 use redis::{Cmd, Value};
 
@@ -25,8 +24,6 @@ use crate::stored::LARGE_RESULT;
 const PAGE_SIZE: usize = 1_000;
 /// How many keys are read at the same time.
 const CONCURRENT_READS: usize = 128;
-/// How many unused keys a single server must accept.
-const SLOT_PROBES: usize = 128;
 
 /// The reply of `export.lua`.
 enum Read {
@@ -51,19 +48,22 @@ impl RedisShared {
         let mut exported = Exported::default();
         let Some(export) = &export else {
             for (address, connection) in self.topology.connections(CONNECT_LIMIT).await? {
-                let text = match connection {
-                    Ok(connection) => read_info(&connection).await,
+                let text = match &connection {
+                    Ok(connection) => read_info(connection).await,
                     Err(error) => Err(error.to_string()),
                 };
-                exported.servers.push(describe(&address, text));
+                let mut is_lone_node = false;
+                if self.topology.single().is_some() {
+                    is_lone_node = is_cluster_node(&*connection?, text.as_deref().ok()).await;
+                }
+                exported
+                    .servers
+                    .push(describe(&address, text, is_lone_node));
             }
             return Ok(exported);
         };
         // Only `lockctl` needs this script, so managers don't hash it when they start.
         let script = &Script::new(script_texts::EXPORT);
-        if self.topology.single().is_some() {
-            self.probe_slots(script, &export.listing).await?;
-        }
         let scan = |connection: Arc<Connection>| async move {
             self.export_server(&connection, script, export).await?;
             Ok(Found::<()>::new())
@@ -80,16 +80,6 @@ impl RedisShared {
             Err(_) => {}
         }
         Ok(exported)
-    }
-
-    /// Fails on one node of a cluster, whose scan would succeed with only a part of the results.
-    /// Such a node redirects other keys, and that shows without the permission for `INFO`.
-    async fn probe_slots(&self, script: &Script, listing: &Listing) -> Result<(), BackendError> {
-        let probes = (0..SLOT_PROBES).map(|number| {
-            let record = format!("{}lockctl-probe:{number}", listing.prefix);
-            self.read_entry(script, listing, record, 0)
-        });
-        try_join_all(probes).await.map(drop)
     }
 
     async fn export_server(
@@ -172,6 +162,7 @@ fn parse_reply(listing: &Listing, record: &str, value: &Value) -> Option<Read> {
             (Content::Result(text.as_slice().into()), left, attempts)
         }
         ("MARK", [left, attempts]) => (Content::Mark, left, attempts),
+        ("ENDLESS", []) => (Content::WithoutTtl, &Value::Int(0), &Value::Int(0)),
         ("FOREIGN", []) => (Content::Foreign, &Value::Int(0), &Value::Int(0)),
         ("LARGE", [size]) => {
             let record = record.to_owned();
@@ -201,8 +192,30 @@ async fn read_info(connection: &Connection) -> Result<String, String> {
     server_info::read_info(connection).await
 }
 
+/// A user who may not call `INFO` learns this from `HELLO`, which needs no permission.
+async fn is_cluster_node(connection: &Connection, info: Option<&str>) -> bool {
+    if let Some(enabled) = info.and_then(|text| info::field(text, "cluster_enabled")) {
+        return enabled == "1";
+    }
+    if connection.has_strict_proxy().await != Some(false) {
+        return false;
+    }
+    let hello = redis::cmd("HELLO");
+    let Some(Ok(greeting)) = connection
+        .within(CONNECT_LIMIT, connection.send(&hello))
+        .await
+    else {
+        return false;
+    };
+    let is_cluster_mode =
+        |(name, value)| reply::text(name) == Some("mode") && reply::text(value) == Some("cluster");
+    greeting
+        .as_map_iter()
+        .is_some_and(|mut fields| fields.any(is_cluster_mode))
+}
+
 /// Describes a server by its reply to `INFO`, or by the reason why there is none.
-fn describe(address: &str, text: Result<String, String>) -> Server {
+fn describe(address: &str, text: Result<String, String>, is_lone_node: bool) -> Server {
     let is_about_eviction = |finding: &Finding| {
         matches!(finding, Finding::Evicts { .. })
             || matches!(finding, Finding::NotChecked { what, .. } if what == info::MEMORY)
@@ -220,6 +233,7 @@ fn describe(address: &str, text: Result<String, String>) -> Server {
         address: address.to_owned(),
         run_id: field("run_id").map(str::to_owned),
         is_replica: field("role").is_some_and(|role| role != "master"),
+        is_lone_node,
         has_evicted: field("evicted_keys").is_some_and(|count| count != "0"),
         eviction,
     }

@@ -10,12 +10,13 @@ pub(super) use restore::{CopyArguments, RecordArguments};
 
 const EXAMPLES: &str = "\
 Examples:
-  lockctl --url redis://host:6379 ls               all locks and their holders
-  lockctl ls 'boleto:*'                            only matching keys (using LOCK_URL)
+  export LOCK_URL='redis://host:6379?app=payments&env=prod'
+  lockctl ls                                       all locks and their holders
+  lockctl ls 'boleto:*'                            only matching keys
   lockctl ls --interrupted                         attempts whose outcome is unknown
   lockctl show boleto:42                           one lock's holder and queue
   lockctl ls --database postgres://host/shop       include locks held by transactions
-  lockctl --app payments --env prod ls             the locks of this app and environment
+  lockctl --app billing --env staging ls           the locks of another app and environment
   lockctl release boleto:42 --owner 5f0c…          take it from a dead or stuck holder
   lockctl resolve --help                           how to record an attempt's outcome
   lockctl copy --from redis://old-host:6379        which results of another Redis are missing
@@ -29,9 +30,9 @@ Exit codes:
   1  the backend couldn't be reached, or the output couldn't be written
      (ls: some servers didn't reply; watch: the backend never replied;
      copy, record: a key or a server failed, or the output was closed, so repeat the command)
-  2  invalid command line (copy, record: or a refused source, target or file)
+  2  invalid command line, or no app or env (copy, record: or a refused source, target or file)
   3  show: the lock has no holder and no waiters
-     forget: there is no stored result and no mark
+     forget: there is no stored result, so nothing was changed
      resolve: the key is locked or isn't in the expected state, so nothing was changed
      release: this owner no longer holds the lock, so nothing was done
      copy, record: a key is locked or still running, so repeat the command; or the source is empty
@@ -59,17 +60,17 @@ pub(super) struct Arguments {
 }
 
 /// The storage and the system.
-#[derive(Args, Debug)]
+#[derive(Args, Clone, Debug)]
 pub(super) struct StorageArguments {
     /// The backend: redis://user:password@host:6379/0, rediss://…,
     /// redis+sentinel://host,host/master, redis+cluster://host,host, redlock://host,host,host,
     /// postgres://user:password@host:5432/database, or none:// for a service that only uses `within`
     #[arg(long, env = "LOCK_URL", hide_env_values = true, global = true)]
     pub(super) url: Option<String>,
-    /// The application that the locks belong to [default: the URL's ?app=, or LOCK_APP, or `app`]
+    /// The application that the locks belong to. Required, unless the URL's ?app= or LOCK_APP has it
     #[arg(long, global = true)]
     pub(super) app: Option<String>,
-    /// The application's environment [default: the URL's ?env=, or LOCK_ENV, or `prod`]
+    /// The application's environment. Required, unless the URL's ?env= or LOCK_ENV has it
     #[arg(long, global = true)]
     pub(super) env: Option<String>,
 }
@@ -81,11 +82,11 @@ pub(super) enum Command {
         /// Key pattern: `*` matches any text, and `?` matches one character
         #[arg(default_value = "*")]
         pattern: String,
-        /// List the keys that have the mark of an interrupted attempt, but no result and no running attempt
-        #[arg(long, conflicts_with = "database")]
+        /// List the keys that have the mark of an interrupted attempt, but no result and no running attempt. Only reads the backend
+        #[arg(long)]
         interrupted: bool,
         #[command(flatten)]
-        transactions: ListArguments,
+        database: DatabaseArguments,
     },
     /// Show one lock: its holder, its queue, why the first waiter isn't running, and any stored result or mark
     #[command(after_help = "Exit code 3: the lock has no holder and no waiters.")]
@@ -107,7 +108,7 @@ pub(super) enum Command {
         #[arg(long)]
         times: Option<u64>,
         #[command(flatten)]
-        transactions: ListArguments,
+        database: DatabaseArguments,
     },
     /// Force-release a lock from the given owner, and hand it to the first waiter
     #[command(after_help = "\
@@ -171,13 +172,12 @@ Examples:
         #[arg(long, conflicts_with_all = ["not_done", "expires"])]
         replace: bool,
     },
-    /// Delete a stored `once` result, and any mark, so that the next call runs again
+    /// Delete a stored `once` result, so that the next call runs again
     #[command(after_help = "\
-To clear the mark of an interrupted attempt, use `resolve` instead, because `forget` would also
-delete the result of a retry that has succeeded since you looked. To correct a value, use
-`resolve --replace`, because after `forget` the next retry repeats the work.
+A key that only has the mark of an interrupted attempt stays as it is, so use `resolve` for that. To
+correct a value, use `resolve --replace`, because after `forget` the next retry repeats the work.
 
-Exit code 3: there is no stored result, and no mark of an interrupted attempt.")]
+Exit code 3: there is no stored result.")]
     Forget {
         /// The key as it appears in logs, including escapes: boleto:42, or boleto:a%3Ab for the value a:b
         key: String,
@@ -219,10 +219,8 @@ With --database, it also checks that this database has all migrations or within.
 
 Exit code 4: there is a problem, or something couldn't be checked.")]
     Doctor {
-        /// Also check the database used by `within` or `transaction`: postgres://user:password@host:5432/database
-        // no variable: an old script that has set it for `show` must keep its exit code
-        #[arg(long, value_name = "URL")]
-        database: Option<String>,
+        #[command(flatten)]
+        database: DatabaseArguments,
     },
     /// Delete the expired rows of `within` and `transaction`, for all apps and environments. Doesn't need --url
     Sweep {
@@ -259,21 +257,14 @@ impl Command {
     }
 
     /// The URL of `--database`, if the command takes one and has got one.
-    pub(super) fn database(&self, has_storage: bool) -> Option<String> {
-        let url = match self {
-            Self::Doctor { database } => database.clone(),
-            Self::Show { database, .. }
+    pub(super) fn database(&self) -> Option<&str> {
+        match self {
+            Self::Ls { database, .. }
+            | Self::Watch { database, .. }
+            | Self::Show { database, .. }
             | Self::Forget { database, .. }
-            | Self::Sweep { database } => database.database.clone(),
-            Self::Ls { transactions, .. } | Self::Watch { transactions, .. } => {
-                // an old script that has set the variable for `show` must keep its output
-                let variable = || {
-                    std::env::var("LOCK_DATABASE_URL")
-                        .ok()
-                        .filter(|_| !has_storage)
-                };
-                transactions.database.clone().or_else(variable)
-            }
+            | Self::Doctor { database }
+            | Self::Sweep { database } => database.url(),
             Self::Release { .. }
             | Self::Resolve { .. }
             | Self::Copy(_)
@@ -282,8 +273,7 @@ impl Command {
             | Self::Bench { .. }
             | Self::Serve(_)
             | Self::Completions { .. } => None,
-        };
-        url.filter(|url| !url.is_empty())
+        }
     }
 }
 
@@ -298,17 +288,9 @@ pub(super) struct Answer {
         reason = "clap's type for an option with an optional value"
     )]
     pub(super) done: Option<Option<String>>,
-    /// The work wasn't done and never will be, so the next call runs the function. Use it with --expires
+    /// The work wasn't done and never will be, so the next call runs the function. Requires --expires
     #[arg(long)]
     not_done: bool,
-}
-
-/// Where `ls` and `watch` look for transactions.
-#[derive(Args, Debug)]
-pub(super) struct ListArguments {
-    /// Also list the transactions of `within` and `transaction` in this database [default with none://: LOCK_DATABASE_URL]
-    #[arg(long, value_name = "URL")]
-    database: Option<String>,
 }
 
 /// Where functions with `within` or `transaction` store their results.

@@ -13,7 +13,9 @@ Without --write, this changes nothing, and prints what it would do. The target i
 their results arrive.
 
 It copies every result byte for byte with its remaining TTL, and every mark. It never writes to the
-source, never replaces a result, and never waits for a lock, so you can interrupt and repeat it.
+source and never waits for a lock. With your service stopped, it never replaces a result either, so
+you can interrupt and repeat it.
+
 A result replaces a mark, and of two marks the later end wins. Resolve marks only after your last
 copy, because a repeat undoes `resolve --not-done` and `forget`.
 
@@ -24,9 +26,10 @@ Keys that both sides know differently are listed as \"may have run twice\". Save
 a repeat may not show them again. It is no proof either way: equal values hide a second run, and a
 mark from a replica or a backup shows a false one.
 
-Exit code 0: every key was handled. 1: a key or a server failed, or the output was closed. 3: a key
-is locked on the target, an attempt is still running on the source, or the source is empty. After 1
-or 3, fix the cause and repeat the command.
+Exit code 0: every key was handled. 1: a key or a server failed, or the output was closed. 2: a server
+was refused, such as a replica or one node of a cluster. 3: a key is locked on the target, an attempt
+is still running on the source, or the source is empty. While the last line starts with `incomplete`,
+fix the cause and repeat the command.
 
 Examples:
   lockctl copy --from redis://10.0.0.2:6379
@@ -35,8 +38,12 @@ Examples:
 const RECORD_HELP: &str = "\
 Without --write, this changes nothing, and prints what it would do. Compare the first keys, the app
 and the env that it prints with your service's, because a key that differs in one character protects
-nothing. Stop your service first, and run `copy` before this. A result is never replaced, so a
-repeat corrects neither its value nor its TTL.
+nothing. Stop your service first, and run `copy` before this. With your service stopped, a result is
+never replaced, so a repeat corrects neither its value nor its TTL.
+
+Cells must hold the final values, as they are after the attribute's `with` and after any method in a
+placeholder, because `record` evaluates neither. Export the file as CSV: PostgreSQL's text format
+doubles backslashes, so use COPY with (FORMAT csv, HEADER).
 
 The file needs a header that names each placeholder, in any case. Cells may be separated by commas,
 semicolons or tabs, and the text may be UTF-8, or UTF-16 with a BOM. It may have up to 1 GiB, and

@@ -5,53 +5,67 @@
 use crate::cli::resolve::{InvalidValue, to_stored_json};
 use crate::key::is_deceptive;
 
-/// What spreadsheets and exports write in place of an id that they don't have.
-const MISSING_IDS: [&str; 8] = [
-    "#N/A", "#REF!", "#VALUE!", "#NAME?", "#NUM!", "NaN", "NULL", "\\N",
-];
 /// A spreadsheet keeps this many digits of a number, and writes zeros for the rest.
 const EXACT_DIGITS: usize = 15;
 
+pub(super) const SPACE_BEFORE_QUOTE: &str = "has a space before its opening quote, which makes the \
+    quotes a part of the cell; remove the spaces after the separators";
+pub(super) const OTHER_ENCODING: &str =
+    "is in another encoding than UTF-8; export the whole file again in that one";
+
+/// A cell that is used.
+pub(super) struct Cell<'a> {
+    pub(super) text: &'a str,
+    /// The whole row, as the file has it.
+    pub(super) row: &'a str,
+    /// The header has spaces around its names, so the file lines up its columns with them.
+    pub(super) is_aligned: bool,
+}
+
 /// Removes the spaces and invisible characters around a cell.
 pub(super) fn trim(cell: &str) -> &str {
-    let trimmed = cell.trim_matches(|c: char| c.is_whitespace() || is_deceptive(c));
-    // After a space or a joined file's byte order mark, CSV takes quotes as part of the cell.
-    let is_padded = !cell.starts_with('"');
+    cell.trim_matches(|c: char| c.is_whitespace() || is_deceptive(c))
+}
+
+/// Like [`trim`], and removes the quotes that CSV takes as text after a space or a byte order mark.
+pub(super) fn unwrap(cell: &str) -> &str {
+    let trimmed = trim(cell);
     let inner = trimmed
         .strip_prefix('"')
         .and_then(|it| it.strip_suffix('"'));
     match inner {
-        Some(inner) if is_padded && !inner.contains('"') => inner.trim(),
+        Some(inner) if !cell.starts_with('"') && !inner.contains('"') => inner,
         Some(_) | None => trimmed,
     }
 }
 
 /// Whether a cell has this name, in any case.
-pub(super) fn is_name(cell: &[u8], name: &str) -> bool {
+pub(super) fn is_name(cell: &str, name: &str) -> bool {
     let lower = |text| str::chars(text).flat_map(char::to_lowercase);
-    str::from_utf8(cell).is_ok_and(|cell| lower(trim(cell)).eq(lower(name)))
+    lower(trim(unwrap(cell))).eq(lower(name))
 }
 
-/// Whether a cell could be in the same column as `known`: both are numbers, codes, texts with a
-/// digit, or texts without one. An empty `known` says nothing.
-pub(super) fn are_alike(cell: &[u8], known: &[u8]) -> bool {
-    let classify = |cell: &[u8]| {
-        let has_digit = cell.iter().any(u8::is_ascii_digit);
-        let is_number = cell.iter().all(u8::is_ascii_digit);
-        (has_digit, is_number, has_digit && cell.contains(&b' '))
-    };
-    let known = known.trim_ascii();
-    known.is_empty() || classify(cell.trim_ascii()) == classify(known)
+pub(super) fn has_space_before_quote(cell: &str) -> bool {
+    cell.starts_with(char::is_whitespace) && cell.trim_start().starts_with('"')
 }
 
 /// Reads the value of a placeholder.
-pub(super) fn read_id(cell: &[u8]) -> Result<&str, String> {
-    let id = trim(read_text(cell)?);
-    if id.is_empty() {
+pub(super) fn read_id<'a>(cell: &Cell<'a>) -> Result<&'a str, String> {
+    let id = unwrap(check_encoding(cell.text)?);
+    if trim(id).is_empty() {
         return Err("is empty; fill it in, or delete the row".to_owned());
     }
-    if id.contains(['\n', '\r']) {
-        return Err("has a line break; give each id its own row".to_owned());
+    if cell.text.contains(char::is_control) {
+        return Err(
+            "has a line break, a tab or another control character; leave only the id".to_owned(),
+        );
+    }
+    if id != trim(id) || (id != cell.text && may_own_its_spaces(id, cell)) {
+        return Err(
+            "has spaces around it, which may be a part of your service's id; remove them if they \
+             aren't, because `record` can't store a key that has them"
+                .to_owned(),
+        );
     }
     if is_scientific(id) {
         return Err(format!(
@@ -69,14 +83,7 @@ pub(super) fn read_id(cell: &[u8]) -> Result<&str, String> {
             "has {id}, because the export has taken the id for a float; export it as text"
         ));
     }
-    let is_overflow = id.len() > 2 && id.bytes().all(|byte| byte == b'#');
-    if MISSING_IDS.contains(&id) || is_overflow {
-        return Err(format!(
-            "has {id} instead of an id; fill it in, or delete the row"
-        ));
-    }
-    let is_marked_as_text = id.strip_prefix('\'').is_some_and(is_digits);
-    if is_marked_as_text || id.starts_with("=\"") {
+    if id.starts_with('\'') || id.starts_with("=\"") {
         return Err(format!(
             "has {id}, which is how a spreadsheet marks text; leave only the id itself"
         ));
@@ -84,9 +91,19 @@ pub(super) fn read_id(cell: &[u8]) -> Result<&str, String> {
     Ok(id)
 }
 
+/// Spaces are only layout if they are outside of quotes, and around a number or in aligned columns.
+fn may_own_its_spaces(id: &str, cell: &Cell<'_>) -> bool {
+    let is_layout = cell.is_aligned || is_digits(id);
+    let has_spaces = cell.text.trim() != cell.text && id == trim(cell.text);
+    has_spaces && (!is_layout || cell.row.contains(&format!("\"{}\"", cell.text)))
+}
+
 /// Reads JSON, and returns the bytes to store.
-pub(super) fn read_value(cell: &[u8]) -> Result<Vec<u8>, String> {
-    let json = read_text(cell)?.trim();
+pub(super) fn read_value(cell: &str) -> Result<Vec<u8>, String> {
+    if has_space_before_quote(cell) {
+        return Err(SPACE_BEFORE_QUOTE.to_owned());
+    }
+    let json = check_encoding(cell)?.trim();
     if json.is_empty() {
         return Err("is empty; fill it in, or record such rows without --value".to_owned());
     }
@@ -105,10 +122,11 @@ pub(super) fn read_value(cell: &[u8]) -> Result<Vec<u8>, String> {
     })
 }
 
-fn read_text(cell: &[u8]) -> Result<&str, String> {
-    let text = str::from_utf8(cell).ok();
-    let intact = text.filter(|text| !text.contains(char::REPLACEMENT_CHARACTER));
-    intact.ok_or_else(|| "isn't valid UTF-8; export the file again in that encoding".to_owned())
+fn check_encoding(cell: &str) -> Result<&str, String> {
+    if cell.contains(char::REPLACEMENT_CHARACTER) {
+        return Err(format!("is cut off, or {OTHER_ENCODING}"));
+    }
+    Ok(cell)
 }
 
 fn is_digits(text: &str) -> bool {
@@ -130,11 +148,17 @@ fn is_scientific(text: &str) -> bool {
     }
 }
 
+/// The digits of a long number that a spreadsheet would replace with zeros.
+pub(super) fn find_inexact_digits(id: &str) -> Option<&str> {
+    id.get(EXACT_DIGITS..)
+        .filter(|rest| !rest.is_empty() && is_digits(id))
+}
+
 /// Whether a spreadsheet may have made this from another number, as with `42.00`, `1,234` or
 /// `1234567890123450000`. A real id can look like that too, so it is no error.
 pub(super) fn may_be_reformatted(id: &str) -> bool {
     if is_digits(id) {
-        let lost = id.get(EXACT_DIGITS..).unwrap_or_default();
+        let lost = find_inexact_digits(id).unwrap_or_default();
         return lost.len() > 2 && lost.bytes().all(|byte| byte == b'0');
     }
     let separators = ['.', ',', ' ', '\u{a0}', '\u{202f}', '\''];

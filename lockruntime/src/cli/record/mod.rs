@@ -5,6 +5,7 @@
 
 mod cells;
 mod file;
+mod forms;
 mod table;
 mod template;
 
@@ -14,13 +15,14 @@ use std::collections::hash_map;
 use serde_json::json;
 
 use super::args::RecordArguments;
-use super::restore::{Described, Header, Origin, Restore, refuse};
+use super::restore::{Identity, Origin, Plan, Restore, refuse};
 use super::{Outcome, Screen, advice};
 use crate::backend::export::{Content, Entry};
 use crate::clock;
 use crate::key::LockKey;
 use crate::manager::LockManager;
 use crate::stored::{OnceCall, OnceOptions};
+use forms::Forms;
 use table::Table;
 use template::Template;
 
@@ -52,13 +54,13 @@ pub(super) async fn record(
     arguments: &RecordArguments,
     screen: &mut Screen<'_>,
 ) -> Outcome {
-    Described::check_kind(target, "the target")?;
+    Identity::check_kind(target, "the target")?;
     let template = Template::parse(&arguments.template).map_err(refuse)?;
     let name = file::name_of(&arguments.file);
     let rows = file::read(&arguments.file)
-        .and_then(|text| read_rows(&text, &template, arguments, target.key_limit()))
+        .and_then(|bytes| read_rows(&bytes, &template, arguments, target.key_limit()))
         .map_err(|why| refuse(format!("{name}: {why}")))?;
-    let to = Described::read(target, "the target").await?;
+    let to = Identity::read(target, "the target").await?;
     let mut restore = Restore::start(target, describe(&name, &rows, arguments, &to), screen)?;
 
     // Like the result of `resolve`, this one fits any function and any fingerprint.
@@ -78,25 +80,28 @@ pub(super) async fn record(
 }
 
 fn read_rows(
-    text: &[u8],
+    bytes: &[u8],
     template: &Template,
     arguments: &RecordArguments,
     key_limit: usize,
 ) -> Result<Rows, String> {
+    // A byte order mark selects UTF-16. Invalid bytes become U+FFFD, which no used cell may have.
+    let (text, ..) = encoding_rs::UTF_8.decode(bytes);
     let mut columns: Vec<_> = template.columns().collect();
-    let key_columns = columns.len();
+    let mut forms: Vec<_> = columns.iter().map(|column| Forms::new(column)).collect();
     columns.extend(arguments.value.as_deref().map(str::trim));
-    let table = Table::find(text, &columns)?;
+    let table = Table::find(&text, &columns)?;
     let mut rows = Rows {
         header_line: table.header_line(),
         ..Rows::default()
     };
     let mut places = HashMap::new();
     let title_rows = table.for_each_row(|offset, cells| {
-        let (ids, value) = cells.split_at(key_columns);
+        let (ids, value) = cells.split_at(forms.len());
         let mut values = Vec::new();
-        for (cell, column) in ids.iter().zip(&columns) {
+        for ((cell, column), forms) in ids.iter().zip(&columns).zip(&mut forms) {
             let id = cells::read_id(cell).map_err(|why| format!("the column {column} {why}"))?;
+            forms.add(id, offset, rows.distinct.len() < SHOWN_KEYS)?;
             if rows.warning.is_none() && cells::may_be_reformatted(id) {
                 rows.warning = Some(format!(
                     "line {} has the id {id}, which a spreadsheet may have rounded or \
@@ -107,7 +112,7 @@ fn read_rows(
             values.push(id);
         }
         let key = template.fill(&values, key_limit)?;
-        let json = value.first().map(|cell| cells::read_value(cell));
+        let json = value.first().map(|cell| cells::read_value(cell.text));
         let json = json.transpose().map_err(|why| format!("the value {why}"))?;
         match places.entry(key.clone()) {
             hash_map::Entry::Vacant(place) => {
@@ -129,6 +134,9 @@ fn read_rows(
         Ok(())
     })?;
     rows.title_rows = title_rows;
+    if let Some((offset, why)) = forms.iter().find_map(Forms::find_doubt) {
+        return Err(format!("line {}: {why}", table.line_at(offset)));
+    }
     if rows.distinct.is_empty() {
         return Err(format!(
             "there are no rows below the header on line {}; check the export that made this file",
@@ -142,8 +150,8 @@ fn describe<'a>(
     name: &str,
     rows: &Rows,
     arguments: &RecordArguments,
-    target: &'a Described,
-) -> Header<'a> {
+    target: &'a Identity,
+) -> Plan<'a> {
     let first_keys = rows.distinct.iter().take(SHOWN_KEYS);
     let first_keys: Vec<_> = first_keys.map(|row| row.key.as_str()).collect();
     let shown: Vec<_> = first_keys.iter().map(|key| advice::word(key)).collect();
@@ -169,7 +177,7 @@ fn describe<'a>(
             rows.header_line, rows.title_rows
         );
     }
-    Header {
+    Plan {
         origin: Origin::File,
         writes: arguments.write,
         target,

@@ -3,13 +3,18 @@
 //! Each key is handled alone, by a call that never replaces a result and never waits. So a run can
 //! stop anywhere, and its repeat does the rest.
 
-mod backend;
+mod identity;
+mod json;
+mod progress;
 mod report;
 mod rules;
+mod tally;
+mod text;
 
 use std::cell::Cell;
 use std::future::ready;
 use std::sync::Arc;
+use std::time::Duration;
 
 use futures_util::stream::{self, StreamExt};
 
@@ -20,15 +25,18 @@ use crate::key::LockKey;
 use crate::manager::LockManager;
 use crate::manager::restore::Found;
 use crate::stored::LARGE_RESULT;
-pub(super) use backend::Described;
-use backend::cause_of;
-pub(super) use report::Header;
+use identity::cause_of;
+pub(super) use identity::{Identity, explain_failure};
+pub(super) use report::Plan;
 use report::Report;
 pub(super) use rules::Origin;
 use rules::{Concern, Handled, Verdict};
 
 /// How many keys are handled at the same time.
 const CONCURRENT_KEYS: usize = 256;
+/// A dry run counts an entry with less time left as expired, as the write after it would. Its copy
+/// on the target may be gone already, because the two servers are read one after the other.
+const LAST_MOMENTS: Duration = Duration::from_secs(1);
 
 /// The error for a command that stops before its first write.
 pub(super) fn refuse(why: impl std::fmt::Display) -> Stop {
@@ -38,27 +46,27 @@ pub(super) fn refuse(why: impl std::fmt::Display) -> Stop {
 /// One run of `copy` or `record`.
 pub(super) struct Restore<'a, 'screen> {
     target: &'a LockManager,
-    described: &'a Described,
+    identity: &'a Identity,
     origin: Origin,
     writes: bool,
     report: Report<'a, 'screen>,
 }
 
 impl<'a, 'screen> Restore<'a, 'screen> {
-    /// Prints the header, so an output that is closed stops the run before its first write.
+    /// Prints the plan, so an output that is closed stops the run before its first write.
     pub(super) fn start(
         target: &'a LockManager,
-        header: Header<'a>,
+        plan: Plan<'a>,
         screen: &'a mut Screen<'screen>,
     ) -> Result<Self, Stop> {
         // The report lists every key that fails.
         crate::telemetry::silence_stderr();
         Ok(Self {
             target,
-            described: header.target,
-            origin: header.origin,
-            writes: header.writes,
-            report: Report::start(header, screen)?,
+            identity: plan.target,
+            origin: plan.origin,
+            writes: plan.writes,
+            report: Report::start(plan, screen)?,
         })
     }
 
@@ -88,7 +96,7 @@ impl<'a, 'screen> Restore<'a, 'screen> {
 
     /// Ends the report. `gaps` says why entries may have been missing.
     pub(super) async fn finish(self, mut gaps: Vec<String>) -> Outcome {
-        gaps.extend(self.described.find_change(self.target, "the target").await);
+        gaps.extend(self.identity.find_change(self.target, "the target").await);
         self.report.finish(&gaps)
     }
 }
@@ -96,7 +104,7 @@ impl<'a, 'screen> Restore<'a, 'screen> {
 fn text_of(entry: &Entry) -> Option<&Arc<[u8]>> {
     match &entry.content {
         Content::Result(text) => Some(text),
-        Content::Mark | Content::Foreign => None,
+        Content::Mark | Content::WithoutTtl | Content::Foreign => None,
     }
 }
 
@@ -108,6 +116,7 @@ async fn handle<'e>(
 ) -> (&'e str, Verdict) {
     let mut verdict = match (LockKey::as_listed(&entry.key), &entry.content) {
         (None, _) | (_, Content::Foreign) => Verdict::failed(Concern::ForeignOnSource),
+        (_, Content::WithoutTtl) => Verdict::failed(Concern::WithoutTtl),
         (Some(key), Content::Result(_) | Content::Mark) => {
             let handled = try_handle(target, &key, entry, origin, writes).await;
             handled.unwrap_or_else(|error| Verdict::failed(explain(&error)))
@@ -131,8 +140,16 @@ async fn try_handle(
     // add it to the marks that are there, so it needs a look first.
     let mut planned = None;
     if !writes || text.is_none() {
-        let compare = origin == Origin::Server && text.is_some();
-        let verdict = rules::judge(entry, target.find_stored(key, compare).await?, origin);
+        let found = if origin == Origin::Server && text.is_some() {
+            target.fetch_stored(key).await?
+        } else {
+            target.find_stored(key).await?
+        };
+        let verdict = rules::judge(entry, found, origin);
+        let is_missing = matches!(verdict.handled, Handled::Result | Handled::Mark);
+        if !writes && is_missing && origin == Origin::Server && entry.remaining() < LAST_MOMENTS {
+            return Ok(Verdict::new(Handled::Expired));
+        }
         if !writes || verdict.handled != Handled::Mark {
             return Ok(verdict);
         }
@@ -142,7 +159,10 @@ async fn try_handle(
     if ttl.as_millis() == 0 {
         return Ok(Verdict::new(Handled::Expired));
     }
-    let found = target.restore(key, text, ttl).await?;
+    let found = match text {
+        Some(text) => target.restore_result(key, text, ttl).await?,
+        None => target.restore_mark(key, ttl).await?,
+    };
     let mut verdict = match (planned, found) {
         (Some(planned), Found::Nothing | Found::Mark(_)) => planned,
         (_, found) => rules::judge(entry, found, origin),
@@ -164,7 +184,7 @@ async fn read_back(
     text: &Arc<[u8]>,
     entry: &Entry,
 ) -> Option<Concern> {
-    match target.find_stored(key, true).await {
+    match target.fetch_stored(key).await {
         Ok(Found::Result(Some(stored))) if stored == *text => None,
         Ok(Found::Result(Some(stored))) if rules::lacks_value(&stored) => {
             Some(Concern::ValueDropped)

@@ -39,10 +39,66 @@ pub(super) enum Concern {
     HadMark,
     Running,
     Locked,
+    WithoutTtl,
     ForeignOnSource,
     ForeignOnTarget,
     ValueDropped,
     BackendFailed(String),
+}
+
+/// The name of a problem in JSON, and its label.
+pub(super) type Problem = (&'static str, &'static str);
+
+pub(super) const RAN_TWICE: Problem = ("mayHaveRunTwice", "may have run twice");
+const FAILED: Problem = ("failed", "failed");
+
+impl Concern {
+    pub(super) fn describe(&self) -> (Problem, &str) {
+        match self {
+            Self::ResultsDiffer => (
+                RAN_TWICE,
+                "the results differ, and the target keeps its own",
+            ),
+            Self::TargetLacksValue => (
+                RAN_TWICE,
+                "the target keeps its own result, which has no value. For the source's, keep your \
+             service stopped, run `lockctl forget` on this key, and repeat this command",
+            ),
+            Self::MarkOnTarget => (
+                RAN_TWICE,
+                "the source has a result, which replaces a mark on the target",
+            ),
+            Self::MarkOnSource => (RAN_TWICE, "the source has a mark, and the target a result"),
+            Self::MarksDiffer => (RAN_TWICE, "the marks end at different times"),
+            Self::HadMark => (
+                ("hadMark", "had a mark"),
+                "an attempt was interrupted, and the result replaces its mark",
+            ),
+            Self::Running => (
+                ("running", "still running"),
+                "an attempt holds its lock on the source",
+            ),
+            Self::Locked => (("locked", "locked"), "somebody holds it on the target"),
+            Self::ForeignOnSource => (
+                FAILED,
+                "the source has foreign data there; find out what wrote it, and then delete it manually",
+            ),
+            Self::WithoutTtl => (
+                FAILED,
+                "its result on the source has no TTL. Don't delete it, or its retry runs again. Give it \
+             the TTL of `once`, with EXPIRE 'lib_mutex_queue:{lib_lock:APP:ENV:KEY}:d' SECONDS",
+            ),
+            Self::ForeignOnTarget => (
+                FAILED,
+                "the target has foreign data there; find out what wrote it, and then delete it manually",
+            ),
+            Self::ValueDropped => (
+                ("valueDropped", "lost its value"),
+                "the target has refused it, and only stores that the function succeeded",
+            ),
+            Self::BackendFailed(error) => (FAILED, error),
+        }
+    }
 }
 
 #[derive(Debug, PartialEq, Eq)]
@@ -83,6 +139,7 @@ pub(super) fn judge(entry: &Entry, found: Found, origin: Origin) -> Verdict {
     let is_copy = origin == Origin::Server;
     match (&entry.content, found) {
         (Content::Foreign, _) => Verdict::failed(Concern::ForeignOnSource),
+        (Content::WithoutTtl, _) => Verdict::failed(Concern::WithoutTtl),
         (_, Found::Locked) => Verdict::new(Handled::Locked).with(Concern::Locked),
 
         (Content::Result(_), Found::Nothing) => Verdict::new(Handled::Result),

@@ -33,7 +33,7 @@ impl KeyState {
         };
         let committed = database.committed.as_ref().map(|row| row.keep);
         let stored_key = locks.stored_key_as_listed(key).await?;
-        let result = locks.result(stored_key.clone(), false).await?;
+        let result = locks.result_ttl(stored_key.clone()).await?;
         let mark = locks.mark(stored_key).await?;
         Ok(Self {
             snapshot,

@@ -22,14 +22,14 @@ pub(super) fn write_broken(
 ) -> io::Result<()> {
     if screen.json {
         let value =
-            serde_json::json!({ "key": key, "state": "broken", "what": source.to_string() });
+            serde_json::json!({ "key": key, "state": "broken", "what": report::explain(source) });
         writeln!(screen.out, "{}", render::json(&value))?;
     } else {
         writeln!(
             screen.out,
             "{}  broken: {}",
             clean(key),
-            clean(&source.to_string())
+            clean(&report::explain(source))
         )?;
     }
     Ok(())
@@ -142,7 +142,6 @@ pub(super) fn write_summary(
         )?;
     } else if let Some(mark) = &state.mark {
         let expires = report::expiry(mark.ends);
-        let not_done = format!(" --not-done --expires {expires}");
         let (purpose, done) = if is_layer_key(key) {
             ("keep retries from running the handler", " --done")
         } else {
@@ -159,7 +158,7 @@ pub(super) fn write_summary(
              never will: {}",
             time(mark.remaining),
             screen.advice.command("resolve", key, done),
-            screen.advice.command("resolve", key, &not_done),
+            screen.advice.not_done(mark),
         )?;
     } else if state.database.is_unreadable() {
         writeln!(

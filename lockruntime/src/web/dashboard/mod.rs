@@ -1,31 +1,30 @@
 //! A live web page that shows locks and queues, as an axum router.
 
 mod budget;
+mod hosts;
 mod scanner;
 mod seen;
 
-use std::convert::Infallible;
-use std::time::Duration;
-
 use axum::extract::{Query, State};
-use axum::response::sse::{Event, KeepAlive, Sse};
 use axum::response::{Html, IntoResponse, Response};
 use axum::routing::{get, post};
 use axum::{Json, Router};
-use futures_util::stream::{self, Stream};
+use http::uri::Authority;
 use http::{HeaderMap, StatusCode, header};
 use serde::Deserialize;
-use serde_json::Value;
 
 use crate::backend::Released;
-use crate::clock;
 use crate::manager::LockManager;
-use crate::report;
+use crate::report::{self, explain};
 use crate::token::OwnerToken;
 use scanner::Scanner;
 
-/// How often an open page is updated.
-const EVERY: Duration = Duration::from_secs(1);
+const PAGE: &str = concat!(
+    include_str!("page.html"),
+    "<script>\n",
+    include_str!("page.js"),
+    "</script>\n</html>\n"
+);
 /// The page loads nothing from other sites, and can't be embedded in a frame.
 const POLICY: &str = "default-src 'none'; script-src 'unsafe-inline'; style-src 'unsafe-inline'; connect-src 'self'; img-src data:; \
                       base-uri 'none'; form-action 'none'; frame-ancestors 'none'";
@@ -38,17 +37,18 @@ const POLICY: &str = "default-src 'none'; script-src 'unsafe-inline'; style-src 
 ///
 /// While the page is open, your HTTP server reads the backend once a second, no matter how many
 /// browsers show the page. If that is slow, as beside millions of Redis keys, the updates get
-/// further apart, so that reading takes at most a tenth of the time.
+/// further apart, so that reading takes at most a tenth of the time. The page shows the age of its
+/// data, and dims it after three seconds.
 ///
-/// Have your HTTP server check the `Host` header, as `lockctl serve` does. Otherwise another
-/// website could resolve its own name to your address, and read this page through a visitor's
-/// browser.
+/// The router only answers requests for an IP address, `localhost`, or a name that you pass to
+/// [`allow_host`](Self::allow_host).
 ///
 /// ```
 /// # fn router(locks: lockruntime::LockManager) -> axum::Router {
 /// use lockruntime::web::Dashboard;
 ///
-/// axum::Router::new().nest("/admin/locks", Dashboard::new(locks).into_router())
+/// let dashboard = Dashboard::new(locks).allow_host("ops.internal");
+/// axum::Router::new().nest("/admin/locks", dashboard.into_router())
 /// # }
 /// # drop(router(lockruntime::LockManager::memory()));
 /// ```
@@ -57,6 +57,7 @@ const POLICY: &str = "default-src 'none'; script-src 'unsafe-inline'; style-src 
 pub struct Dashboard {
     locks: LockManager,
     may_release: bool,
+    hosts: Vec<String>,
 }
 
 impl Dashboard {
@@ -65,6 +66,7 @@ impl Dashboard {
         Self {
             locks,
             may_release: false,
+            hosts: Vec::new(),
         }
     }
 
@@ -74,17 +76,30 @@ impl Dashboard {
         self
     }
 
+    /// Also answers requests for this host name, on any port. Call it once for each name.
+    ///
+    /// Other names get status 421, because another website could otherwise resolve its own name to
+    /// your address, and read this page through a visitor's browser. Behind a proxy, pass the name
+    /// that the proxy sends in the `Host` header.
+    pub fn allow_host(mut self, name: &str) -> Self {
+        let authority = Authority::try_from(name).ok();
+        let name = authority.as_ref().map_or(name, Authority::host);
+        self.hosts.push(name.to_owned());
+        self
+    }
+
     /// Returns the router, with the page at `/`. You can serve this router directly, or nest it in
     /// another router.
     pub fn into_router(self) -> Router {
         let scanner = Scanner::new(self.locks, self.may_release);
-        Router::new()
+        let router = Router::new()
             .route("/", get(page))
-            .route("/live", get(live))
+            .route("/locks", get(locks))
             .route("/interrupted", get(interrupted))
             .route("/lock", get(lock))
             .route("/release", post(release))
-            .with_state(scanner)
+            .with_state(scanner);
+        hosts::only(router, self.hosts)
     }
 }
 
@@ -94,32 +109,24 @@ async fn page() -> Response {
         (header::CACHE_CONTROL, "no-store"),
         (header::REFERRER_POLICY, "no-referrer"),
     ];
-    (headers, Html(include_str!("page.html"))).into_response()
+    (headers, Html(PAGE)).into_response()
 }
 
-/// Sends all locks now, and then every second if scans are fast enough.
-async fn live(
-    State(scanner): State<Scanner>,
-) -> Sse<impl Stream<Item = Result<Event, Infallible>>> {
-    let updates = stream::unfold((scanner, None), |(scanner, shown)| async move {
-        if shown.is_some() {
-            clock::sleep(EVERY).await;
-        }
-        let update = scanner.next_update(shown.as_ref()).await;
-        let event = Event::default().data(update.to_string());
-        Some((Ok(event), (scanner, Some(update))))
-    });
-    Sse::new(updates).keep_alive(KeepAlive::default())
+/// No cache may keep an answer, because the page would take it for a new one.
+fn answer(outcome: Result<impl IntoResponse, String>) -> Response {
+    let outcome = outcome.map_err(|error| (StatusCode::SERVICE_UNAVAILABLE, error));
+    ([(header::CACHE_CONTROL, "no-store")], outcome).into_response()
+}
+
+/// All locks. An open page asks for them once a second.
+async fn locks(State(scanner): State<Scanner>) -> Response {
+    answer(Ok(Json(scanner.update().await)))
 }
 
 /// The keys of interrupted attempts. The page only asks for them when somebody clicks.
 async fn interrupted(State(scanner): State<Scanner>) -> Response {
     let list = scanner.interrupted().await;
-    let headers = [(header::CACHE_CONTROL, "no-store")];
-    match list.get("error").and_then(Value::as_str) {
-        Some(error) => (StatusCode::SERVICE_UNAVAILABLE, headers, error.to_owned()).into_response(),
-        None => (headers, Json(&*list)).into_response(),
-    }
+    answer(list.map(|list| Json(&*list).into_response()))
 }
 
 #[derive(Deserialize)]
@@ -132,10 +139,10 @@ async fn lock(
     State(scanner): State<Scanner>,
     Query(KeyQuery { key }): Query<KeyQuery>,
 ) -> Response {
-    match scanner.locks.snapshot(&key).await {
-        Ok(snapshot) => Json(report::snapshot(&key, &snapshot)).into_response(),
-        Err(error) => (StatusCode::SERVICE_UNAVAILABLE, error.to_string()).into_response(),
-    }
+    answer(match scanner.locks.listed_snapshot(&key).await {
+        Ok(snapshot) => Ok(Json(report::snapshot(&key, &snapshot))),
+        Err(error) => Err(explain(&error)),
+    })
 }
 
 #[derive(Deserialize)]
@@ -172,10 +179,10 @@ async fn release(
     };
     match scanner.locks.evict_owner(&key, owner).await {
         Ok((_, Released::NotHeld)) => {
-            let message = "this owner no longer holds the lock, so nothing was released";
+            let message = "it no longer holds the lock, so nothing was released";
             (StatusCode::CONFLICT, message).into_response()
         }
         Ok(_) => "released".into_response(),
-        Err(error) => (StatusCode::SERVICE_UNAVAILABLE, error.to_string()).into_response(),
+        Err(error) => (StatusCode::SERVICE_UNAVAILABLE, explain(&error)).into_response(),
     }
 }

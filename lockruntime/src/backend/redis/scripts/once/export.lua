@@ -1,7 +1,8 @@
 -- Reads one key's result, or else its last mark, for `lockctl copy`. Changes nothing.
 -- KEYS: as in marks.lua   ARGV: 1 the size of the largest result that the caller has room for
--- Returns: {'RESULT', ms, attempts, result}, {'MARK', ms, attempts}, {'LARGE', bytes}, {'NONE'} or
---          {'FOREIGN'}. `attempts` is 0 without marks, 2 if the holder has one, and otherwise 1
+-- Returns: {'RESULT', ms, attempts, result}, {'MARK', ms, attempts}, {'LARGE', bytes}, {'NONE'},
+--          {'ENDLESS'} for a result without a TTL, or {'FOREIGN'}.
+--          `attempts` is 0 without marks, 2 if the holder has one, and otherwise 1
 local result = redis.pcall('GET', D)
 local marks = redis.pcall('ZRANGE', M, '0', '-1', 'WITHSCORES')
 local failed = marks.err and marks or type(result) == 'table' and result
@@ -16,7 +17,7 @@ if #marks > 0 then
 end
 if result then
   local left = redis.call('PTTL', D)
-  if left == -1 then return { 'FOREIGN' } end
+  if left == -1 then return { 'ENDLESS' } end
   if #result > tonumber(ARGV[1]) then return { 'LARGE', #result } end
   return { 'RESULT', math.max(left, 0), attempts, result }
 end

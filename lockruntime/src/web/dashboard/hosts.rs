@@ -10,18 +10,20 @@ use axum::response::{IntoResponse, Response};
 use http::uri::Authority;
 use http::{StatusCode, header};
 
-const REFUSAL: &str =
-    "this Host header isn't allowed; use an IP address, localhost, or a name passed to --host\n";
+const REFUSAL: &str = "this Host header isn't allowed; use an IP address, localhost, or a name \
+                       passed to Dashboard::allow_host or to lockctl serve --host\n";
 
 /// Refuses requests for other host names. Otherwise another website could resolve its own name to this machine, and read this page through its
 /// visitor's browser.
 pub(super) fn only(router: Router, names: Vec<String>) -> Router {
-    router.layer(middleware::from_fn_with_state(Arc::new(names), known))
+    router.route_layer(middleware::from_fn_with_state(Arc::new(names), known))
 }
 
 async fn known(State(names): State<Arc<Vec<String>>>, request: Request, next: Next) -> Response {
     let named = request.headers().get(header::HOST);
     let named = named.and_then(|host| Authority::try_from(host.as_bytes()).ok());
+    // HTTP/2 has the name in the URI.
+    let named = named.or_else(|| request.uri().authority().cloned());
     if named.is_some_and(|authority| is_known(authority.host(), &names)) {
         next.run(request).await
     } else {

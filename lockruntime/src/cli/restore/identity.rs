@@ -1,18 +1,21 @@
 //! Finds out which backend a URL leads to, before anything is written.
 
+use std::error::Error as _;
+
 use serde_json::{Value, json};
 
 use super::refuse;
 use crate::backend::BackendErrorKind;
 use crate::backend::export::Server;
 use crate::cli::{NO_REPLY, Stop};
-use crate::error::LockError;
+use crate::error::{BackendError, LockError};
 use crate::health::Finding;
 use crate::key::LockKey;
 use crate::manager::LockManager;
+use crate::report::explain;
 
-/// A backend that has replied, with the names under which it is used.
-pub(in crate::cli) struct Described {
+/// Which servers, database and names a backend's URL leads to.
+pub(in crate::cli) struct Identity {
     name: String,
     database: Option<String>,
     app: String,
@@ -21,7 +24,7 @@ pub(in crate::cli) struct Described {
     servers: Vec<Server>,
 }
 
-impl Described {
+impl Identity {
     /// Refuses a backend that keeps no results. `role` says which one it is.
     pub(in crate::cli) fn check_kind(locks: &LockManager, role: &str) -> Result<(), Stop> {
         let can = locks.capabilities();
@@ -36,34 +39,64 @@ impl Described {
 
     /// Only reads. `role` says which backend it is.
     pub(in crate::cli) async fn read(locks: &LockManager, role: &str) -> Result<Self, Stop> {
-        Self::try_read(locks).await.map_err(|error| {
+        let read = Self::try_read(locks).await;
+        let is_replica = match &read {
+            Ok(identity) => identity.servers.iter().any(|server| server.is_replica),
+            Err(error) => error.kind() == BackendErrorKind::ReadOnly,
+        };
+        if is_replica {
+            return Err(refuse(format!(
+                "{role} is a replica, which only has what its master has sent it; give the \
+                 master's address. A former master has lost its own results to that sync, so \
+                 store those with `lockctl record`"
+            )));
+        }
+        read.map_err(|error| {
             let message = format!(
-                "nothing was changed, because {role} has failed: {error}. Fix that, and repeat \
-                 this command"
+                "nothing was changed, because {role} has failed: {}. Fix that, and repeat this \
+                 command",
+                explain_failure(&error)
             );
             Stop::Failed(message, NO_REPLY)
         })
     }
 
-    async fn try_read(locks: &LockManager) -> Result<Self, String> {
-        let servers = match locks.export_results(None).await {
-            Ok(exported) => exported.servers,
+    async fn try_read(locks: &LockManager) -> Result<Self, BackendError> {
+        let servers = match locks.describe_servers().await {
             Err(error) if error.kind() == BackendErrorKind::Unsupported => {
                 // This read fails as soon as a connection is refused or the schema is missing.
                 let any = LockKey::as_listed("lockctl").expect("a plain word is a key");
-                locks.mark(any).await.map_err(|error| cause_of(&error))?;
+                locks.mark(any).await.map_err(|error| {
+                    let kind = error.backend_failure().map(BackendError::kind);
+                    BackendError::new(
+                        kind.unwrap_or(BackendErrorKind::Unreachable),
+                        cause_of(&error),
+                    )
+                })?;
                 Vec::new()
             }
-            Err(error) => return Err(error.to_string()),
+            described => described?,
         };
         let (app, environment) = locks.system();
         Ok(Self {
-            name: locks.backend_name().await.map_err(|it| it.to_string())?,
+            name: locks.backend_name().await?,
             database: locks.database_name().map(str::to_owned),
             app: app.to_owned(),
             environment: environment.to_owned(),
             servers,
         })
+    }
+
+    /// Refuses a source whose scan would succeed with only a part of the results.
+    pub(in crate::cli) fn check_is_whole(&self) -> Result<(), Stop> {
+        match self.servers.iter().find(|server| server.is_lone_node) {
+            Some(node) => Err(refuse(format!(
+                "the source at {} is one node of a cluster, so it may lack results; start --from \
+                 with redis+cluster://, or with rediss+cluster:// for TLS",
+                node.address
+            ))),
+            None => Ok(()),
+        }
     }
 
     /// Whether both lead to the same keys. `None` if their servers don't tell.
@@ -95,7 +128,10 @@ impl Described {
     ) -> Option<String> {
         let now = match Self::try_read(locks).await {
             Ok(now) => now.servers,
-            Err(error) => return Some(format!("{role} has failed during the run: {error}")),
+            Err(error) => {
+                let cause = explain_failure(&error);
+                return Some(format!("{role} has failed during the run: {cause}"));
+            }
         };
         let is_gone = |server: &&Server| {
             let is_unchanged = |it: &Server| it.run_id == server.run_id && !it.is_replica;
@@ -162,5 +198,21 @@ impl Described {
 
 /// The backend's own error, without the key that the request named.
 pub(super) fn cause_of(error: &LockError) -> String {
-    std::error::Error::source(error).map_or_else(|| error.to_string(), ToString::to_string)
+    explain(error.source().unwrap_or(error))
+}
+
+/// A pause of writes holds every script, so from here it looks like a server that doesn't answer.
+pub(in crate::cli) fn explain_failure(error: &BackendError) -> String {
+    let is_silent = matches!(
+        error.kind(),
+        BackendErrorKind::Timeout | BackendErrorKind::Unreachable
+    );
+    if !is_silent || error.source().is_some() {
+        return explain(error);
+    }
+    format!(
+        "it didn't reply. If it is a Redis that answers PING, then CLIENT PAUSE WRITE or a FAILOVER \
+         has paused its writes, which holds the scripts that read it too: stop your service, and \
+         then run CLIENT UNPAUSE or FAILOVER ABORT. Otherwise: {error}"
+    )
 }

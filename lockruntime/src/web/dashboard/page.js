@@ -1,0 +1,420 @@
+// The page polls, and keeps two rules:
+// 1. Whatever it has read carries the time of that reading, and a timer dims it once it is old. So
+//    no failure, not even one that we can't see, makes old data look live.
+// 2. An update changes elements in place, and each element belongs to one key or one owner for its
+//    whole life. So it keeps the focus, the selection and the scrolling, and a button never comes
+//    to mean another holder.
+'use strict';
+const POLL_MS = 1000, OLD_MS = 3000, OLD_MARKS_MS = 60000, TIMEOUT_MS = 6000, MOST_MARKS = 1000;
+const BOUNDS = [10, 100, 1000, 10000, 60000, 600000, Infinity];
+const BOUND_NAMES = ['< 10 ms', '< 100 ms', '< 1 s', '< 10 s', '< 1 min', '< 10 min', 'longer'];
+const base = location.pathname.replace(/\/?$/, '/');
+const $ = id => document.getElementById(id);
+
+// The server's last answer, the last list of locks and when it was read, and why there is no newer.
+let about = {}, list = null, listedAt = null, failure = '';
+// The rows whose details are open, by key.
+const details = new Map();
+let marks = null, marksAt = null, marksStatus = '';
+let pressedAt = null;
+
+// One clock stands still while the machine sleeps, and the other can be set back.
+const now = () => [performance.now(), Date.now()];
+const since = ([steady, wall]) => Math.max(performance.now() - steady, Date.now() - wall);
+const sleep = ms => new Promise(resolve => setTimeout(resolve, ms));
+
+function time(ms) {
+  const s = Math.floor(ms / 1000);
+  if (ms < 1000) return ms + ' ms';
+  if (s < 60) return (ms / 1000).toFixed(1) + ' s';
+  if (s < 3600) return Math.floor(s / 60) + ' min ' + s % 60 + ' s';
+  if (s < 86400) return Math.floor(s / 3600) + ' h ' + Math.floor(s % 3600 / 60) + ' min';
+  return Math.floor(s / 86400) + ' d ' + Math.floor(s % 86400 / 3600) + ' h';
+}
+
+function ago(moment) {
+  const ms = since(moment);
+  return (ms < 60000 ? Math.floor(ms / 1000) + ' s' : time(ms)) + ' ago';
+}
+
+// Returns the body, or throws an error whose message is for the operator.
+async function request(path, limitMs, options) {
+  const abort = new AbortController();
+  let timer = setTimeout(() => abort.abort(), limitMs), response, body;
+  try {
+    response = await fetch(base + path, { cache: 'no-store', redirect: 'error', signal: abort.signal, ...options });
+    // A long list may take its time on a slow link.
+    clearTimeout(timer);
+    timer = setTimeout(() => abort.abort(), limitMs * 5);
+    body = await response.text();
+  } catch {
+    throw new Error("no reply from the page's server");
+  } finally {
+    clearTimeout(timer);
+  }
+  const type = response.headers.get('content-type') || '';
+  if (response.ok && !type.includes('html')) return type.includes('json') ? JSON.parse(body) : body;
+  const status = "status " + response.status + " from the page's server or a proxy";
+  throw Object.assign(new Error(type.includes('plain') && body || status), { status: response.status });
+}
+
+// ---- Changing elements in place
+
+// Keys and names can contain anything, so they are only inserted as text.
+function element(name, style, ...children) {
+  const made = document.createElement(name);
+  if (style) made.className = style;
+  made.append(...children);
+  return made;
+}
+
+function set(node, text, style) {
+  if (node.textContent !== String(text)) node.textContent = text;
+  if (style !== undefined && node.className !== style) node.className = style;
+}
+
+// A narrow page has no table heads, so each cell carries the name of its column.
+function cells(...names) {
+  return names.map(name => {
+    const cell = element('td');
+    if (name) cell.dataset.name = name;
+    return cell;
+  });
+}
+
+function fill(targets, values) {
+  values.forEach(([text, style = ''], index) => set(targets[index], text, text === '–' ? style + ' empty' : style));
+}
+
+function table(style, ...titles) {
+  const head = element('thead', '', element('tr', '', ...titles.map(title => element('th', '', title))));
+  return element('table', style, head, element('tbody'));
+}
+
+// Gives `parent` one child for each item, and keeps the child that an item already has.
+function sync(parent, items, idOf, create, update) {
+  const before = parent.byId || new Map(), after = parent.byId = new Map();
+  for (const item of items) {
+    const id = idOf(item), node = before.get(id) || create(item);
+    after.set(id, node);
+    update(node, item);
+  }
+  for (const [id, node] of before) {
+    if (after.has(id)) continue;
+    // The focus must not land on another holder's button.
+    if (node.contains(document.activeElement)) parent.closest('[tabindex]')?.focus({ preventScroll: true });
+    node.remove();
+  }
+  // Moving a node takes its focus, selection and scrolling, so the others move around such nodes.
+  const selection = getSelection();
+  const isFixed = node => node.parentNode === parent && (node.contains(document.activeElement)
+    || node.classList.contains('open') || (!selection.isCollapsed && selection.containsNode(node, true)));
+  let next = null;
+  for (const node of [...after.values()].reverse()) {
+    if (!isFixed(node) && (node.parentNode !== parent || node.nextElementSibling !== next)) parent.insertBefore(node, next);
+    next = node;
+  }
+}
+
+// A click is lost if its button moves between the press and the release.
+async function untilUnpressed() {
+  while (pressedAt && since(pressedAt) < 2000) await sleep(50);
+}
+
+// ---- The list of locks
+
+const processOf = holder => (holder.process || '?') + ' (' + holder.pid + ')';
+const nameOf = holder => holder ? holder.host + ' · ' + processOf(holder) : '–';
+const matches = key => key.toLowerCase().includes($('filter').value.trim().toLowerCase());
+
+// The state of a lock, its style, and its urgency.
+function stateOf({ state, held, shared, waiting, waitsMs }) {
+  if (state === 'absent') return [list.gaps.length ? 'unknown' : 'free', 'faint', 5];
+  if (state === 'broken') return ['broken', 'bad', 0];
+  if (state === 'free') return ['free, others wait', 'warning', 3];
+  if (shared?.overdue) return [shared.overdue + ' of ' + shared.holders + ' not renewed', 'bad', 1];
+  if (held.sharing && !shared) return ['held, renewals unknown', 'warning', 3];
+  if (held.renewed === false) return ['not renewed', 'bad', 1];
+  if (held.holder?.endless) return ['held', 'good', 5];
+  if (held.ageMs > about.stuckMs) return ['held for a long time', 'warning', 2];
+  if (Math.max(0, ...waitsMs) > about.stuckMs) return ['long wait', 'warning', 2];
+  return ['held', 'good', waiting ? 4 : 5];
+}
+
+function createRow({ key }) {
+  const button = element('button', '', key);
+  const line = element('tr', 'lock', element('td', '', button),
+    ...cells('', 'held for', 'lease left', 'waiters', 'holder', 'function', 'fencing token'));
+  const row = element('tbody', '', line);
+  line.dataset.key = key;
+  button.setAttribute('aria-expanded', 'false');
+  button.onclick = () => {
+    const opens = row.classList.toggle('open');
+    button.setAttribute('aria-expanded', opens);
+    if (opens) openDetails(key, row);
+    else {
+      details.get(key).line.remove();
+      details.delete(key);
+    }
+    renderLocks();
+  };
+  return row;
+}
+
+function updateRow(row, lock) {
+  const [word, style] = stateOf(lock), { held, shared, broken } = lock;
+  const left = held ? held.remainingMs : broken?.remainingMs;
+  const holder = held?.sharing ? null : held?.holder;
+  const several = held?.sharing && (shared ? shared.holders + ' sharing' : 'shared') + ' (' + held.sharing + ')';
+  row.hidden = !matches(lock.key);
+  fill([...row.firstChild.children].slice(1), [
+    [word, style + ' state'], [held ? time(held.ageMs) : '–', 'number'], [left == null ? '–' : time(left), 'number'],
+    [lock.waiting || '–', lock.waiting ? 'number warning' : 'number faint'],
+    [broken?.what || several || nameOf(holder), 'words'], [holder?.function || '–', 'words'],
+    [held && !several ? held.fencingToken : '–', 'number faint'],
+  ]);
+}
+
+function bars(place, times) {
+  const counts = BOUNDS.map(() => 0);
+  for (const ms of times || []) counts[BOUNDS.findIndex(bound => ms < bound)]++;
+  const most = Math.max(1, ...counts);
+  const create = index => element('div', 'bar',
+    element('span', '', BOUND_NAMES[index]), element('span', '', element('i')), element('span'));
+  sync(place, counts.keys(), index => index, create, (bar, index) => {
+    bar.querySelector('i').style.width = 100 * counts[index] / most + '%';
+    set(bar.lastChild, times ? counts[index] : '?');
+  });
+}
+
+function renderLocks() {
+  const locks = list?.locks || [], held = locks.filter(lock => lock.held);
+  const longest = lock => Math.max(0, ...lock.waitsMs, lock.held?.ageMs || 0);
+  const rows = [...locks].sort((a, b) => stateOf(a)[2] - stateOf(b)[2] || longest(b) - longest(a) || (a.key < b.key ? -1 : 1));
+  // An open row outlives its lock, in its place, because it shows the outcome of a release.
+  [...$('locks').byId?.keys() || []].forEach((key, place) => {
+    if (details.has(key) && !rows.some(lock => lock.key === key)) rows.splice(place, 0, { key, state: 'absent' });
+  });
+  sync($('locks'), rows, lock => lock.key, createRow, updateRow);
+  $('none').hidden = rows.some(lock => matches(lock.key));
+  set($('none'), !list ? 'Unknown: the locks have not been read yet.' : rows.length ? 'No lock matches this filter.'
+    : list.gaps.length ? 'Unknown: the list is incomplete.' : 'No locks are held, and no calls are waiting.');
+  const waiting = locks.reduce((sum, lock) => sum + lock.waiting, 0), waits = locks.flatMap(lock => lock.waitsMs);
+  if (list) set($('state'), (list.gaps.length ? 'at least ' : '') + held.length + ' held, ' + waiting + ' waiting');
+  else if (failure) set($('state'), 'unknown');
+  bars($('holds'), list && held.map(lock => lock.held.ageMs));
+  bars($('waits'), list && waits);
+  set($('waitsmore'), waits.length < waiting ? 'Only the ' + waits.length + ' at the front of their queues, of ' + waiting + '.' : '');
+  const overdue = list?.overdue || [];
+  const describe = gone => gone.key + ' · ' + nameOf(gone.holder) + ' · last seen ' + gone.lastSeen;
+  $('overduecard').hidden = overdue.length === 0;
+  sync($('overdue'), overdue, describe, gone => element('li', '', describe(gone)), () => {});
+}
+
+async function pollLocks() {
+  const asked = now();
+  try {
+    const update = await request('locks', TIMEOUT_MS);
+    await untilUnpressed();
+    set($('system'), 'app ' + update.app + ' · env ' + update.env + (update.backend ? ' · ' + update.backend : ''));
+    document.title = 'Locks · ' + update.app + ' · ' + update.env;
+    about = update;
+    failure = update.error || '';
+    if (update.list) {
+      list = update.list;
+      listedAt = asked.map(clock => clock - update.ageMs);
+    }
+  } catch (error) {
+    failure = error.message;
+  }
+  renderLocks();
+  renderAges();
+}
+
+// ---- The holders and the queue of one lock
+
+function openDetails(key, row) {
+  const shown = {
+    key, readAt: null, failure: '', status: element('p'), outcome: element('p'), why: element('p', 'faint'), more: element('p', 'faint'),
+    holders: table('holders', 'Host', 'Process', 'Function', 'Held for', 'Renewals', 'Owner', ''),
+    queue: table('queue', 'Rank', 'Waited', 'Alive', 'Host', 'Process', 'Function'),
+  };
+  shown.outcome.setAttribute('role', 'alert');
+  shown.holders.hidden = shown.queue.hidden = true;
+  shown.body = element('div', '', element('div', 'scrolls', shown.holders), element('div', 'scrolls', shown.queue), shown.more, shown.why);
+  const cell = element('td', '', shown.outcome, shown.status, shown.body);
+  cell.colSpan = 8;
+  cell.tabIndex = -1;
+  shown.line = element('tr', 'detail', cell);
+  row.append(shown.line);
+  details.set(key, shown);
+  renderAges();
+  readDetails(shown);
+}
+
+function renewalsOf(held) {
+  if (held.renewed === null) return ['unknown', 'warning'];
+  const unrenewed = Math.max(0, held.leaseMs - held.remainingMs);
+  return held.renewed ? ['on time', 'good state'] : ['none for ' + time(unrenewed) + ', expires in ' + time(held.remainingMs), 'bad'];
+}
+
+const callerOf = who => who ? [[who.host], [processOf(who)], [who.function || '–']] : [['?'], ['?'], ['?']];
+
+function createHolder(shown, held) {
+  const line = element('tr', '', ...cells('host', 'process', 'function', 'held for', 'renewals', 'owner', ''));
+  line.title = 'since ' + held.since + ', fencing token ' + held.fencingToken;
+  if (about.mayRelease && held.owner) {
+    const who = held.holder;
+    const name = who ? (who.function || 'a call') + ' in ' + processOf(who) + ' on ' + who.host : 'the owner ' + held.owner;
+    const button = element('button', 'act', 'Force release');
+    button.setAttribute('aria-label', 'Force release from ' + name);
+    button.onclick = () => release(shown, held, name);
+    line.lastChild.append(button);
+  }
+  return line;
+}
+
+async function readDetails(shown) {
+  const asked = now();
+  let lock;
+  try {
+    lock = await request('lock?key=' + encodeURIComponent(shown.key), TIMEOUT_MS);
+  } catch (error) {
+    shown.failure = error.message;
+    return;
+  }
+  await untilUnpressed();
+  // A later request has overtaken this one.
+  if (shown.readAt && shown.readAt[0] > asked[0]) return;
+  shown.readAt = asked;
+  shown.failure = '';
+  // The backend's order changes with every renewal.
+  const holders = (lock.held ? [lock.held, ...lock.otherHolders] : []).sort((a, b) => a.fencingToken - b.fencingToken);
+  sync(shown.holders.lastChild, holders, held => held.owner, held => createHolder(shown, held), (line, held) =>
+    fill(line.children, [...callerOf(held.holder), [time(held.ageMs), 'number'], renewalsOf(held), [held.owner || '–', 'faint']]));
+  const createWaiter = () => element('tr', '', ...cells('rank', 'waited', 'alive', 'host', 'process', 'function'));
+  sync(shown.queue.lastChild, lock.waiting, ticket => ticket.ticket, createWaiter, (line, ticket) => fill(line.children,
+    [[ticket.rank], [time(ticket.waitedMs), 'number'], ticket.alive ? ['yes', 'good'] : ['dead', 'bad'], ...callerOf(ticket.waiter)]));
+  shown.holders.hidden = holders.length === 0;
+  shown.queue.hidden = lock.waiting.length === 0;
+  const listed = list.locks.find(it => it.key === shown.key)?.waiting || 0, count = lock.waiting.length;
+  set(shown.more, count >= 1000 && listed > count ? 'These are the first ' + count + ' of ' + listed + ' waiters.' : '');
+  set(shown.why, lock.why || (holders.length ? '' : 'Nobody holds this lock.'));
+  renderAges();
+}
+
+async function release(shown, held, name) {
+  const question = 'Take ' + shown.key + ' from ' + name + ', which has held it since ' + held.since + '?\n\n'
+    + 'The first waiter gets the lock, and may be a retry of the same work. If the holder is alive, it runs until its next renewal.';
+  if (!confirm(question)) return;
+  set(shown.outcome, 'Releasing from ' + name + '…', 'outcome');
+  try {
+    const body = JSON.stringify({ key: shown.key, owner: held.owner });
+    await request('release', TIMEOUT_MS * 3, { method: 'POST', headers: { 'content-type': 'application/json' }, body });
+    set(shown.outcome, 'Released from ' + name + '.', 'outcome good');
+  } catch (error) {
+    const verdict = error.status < 500 ? 'Not released' : 'It is unknown whether the lock was released';
+    set(shown.outcome, verdict + ' from ' + name + ': ' + error.message, 'outcome bad');
+  }
+  await readDetails(shown);
+  if (shown.line.contains(document.activeElement)) shown.outcome.scrollIntoView({ block: 'nearest' });
+}
+
+// One request at a time, because all tabs share the browser's six connections.
+async function pollDetails() {
+  for (const shown of details.values()) await readDetails(shown);
+}
+
+// ---- Interrupted attempts
+
+async function readMarks() {
+  if (marksStatus === 'reading…') return;
+  marksStatus = 'reading…';
+  renderAges();
+  const asked = now();
+  try {
+    // The server may have to wait for its turn to scan.
+    marks = await request('interrupted', TIMEOUT_MS * 50);
+    marks.keys.forEach((mark, index) => { mark.word = marks.words[index]; });
+    marks.keys.sort((a, b) => a.remainingMs - b.remainingMs);
+    marksAt = asked;
+    marksStatus = '';
+  } catch (error) {
+    marks = null;
+    marksStatus = 'failed to read the list: ' + error.message;
+  }
+  renderMarks();
+  renderAges();
+}
+
+function createMark(mark) {
+  const option = (name, value) => name + (value.startsWith('-') ? '=' : ' ') + value;
+  const command = answer => ['lockctl', option('--app', marks.app), option('--env', marks.env), 'resolve',
+    ...mark.key.startsWith('-') ? [answer, '--', mark.word] : [mark.word, answer]].join(' ');
+  const line = element('tr', '', ...cells('', 'expires at', 'if it was done', "if it wasn't, and never will be"));
+  // The responses of the Idempotency-Key layer can't be written by hand.
+  const done = /^idempotency:[0-9a-f]{32}:[0-9a-f]{32}/.test(mark.key) ? '--done' : '--done JSON';
+  fill(line.children, [[mark.key], [mark.expiresAt, 'number']]);
+  line.children[2].append(element('code', '', command(done)));
+  line.children[3].append(element('code', '', command('--not-done --expires ' + mark.expiresAt)));
+  return line;
+}
+
+function renderMarks() {
+  const all = marks?.keys || [], shown = all.filter(mark => matches(mark.key)).slice(0, MOST_MARKS);
+  sync($('markrows'), shown, mark => mark.expiresAt + mark.key, createMark, () => {});
+  sync($('markgaps'), marks?.gaps || [], gap => gap, gap => element('li', '', gap), () => {});
+  $('marks').hidden = shown.length === 0;
+  set($('markmore'), shown.length < all.length ? shown.length + ' of ' + all.length + ' are shown; change the filter to see others.' : '');
+}
+
+// ---- Ages
+
+function renderAges() {
+  const isOld = Boolean(failure) || !list || since(listedAt) > OLD_MS;
+  const pause = about.pauseMs > POLL_MS && 'reading them is slow, so the next update is in ' + time(about.pauseMs);
+  let problem = list?.gaps.length ? 'The list is incomplete: ' + list.gaps.join('; ') : '';
+  if (list && isOld) problem = 'Not live. These locks were read ' + ago(listedAt) + ': ' + (failure || pause || 'waiting for a reply') + '.';
+  else if (failure) problem = "The locks can't be read: " + failure;
+  set($('age'), list ? 'read ' + ago(listedAt) : '');
+  set($('problem'), problem);
+  $('problem').hidden = !problem;
+  for (const part of document.querySelectorAll('#table, #state, .chart')) part.classList.toggle('old', isOld);
+  for (const shown of details.values()) {
+    const isStale = Boolean(shown.failure) || (shown.readAt && since(shown.readAt) > OLD_MS);
+    const read = shown.readAt ? 'These details were read ' + ago(shown.readAt) : "The details can't be read";
+    shown.body.classList.toggle('old', Boolean(isStale));
+    if (isStale) set(shown.status, read + ': ' + (shown.failure || 'waiting for a reply'), 'bad');
+    else set(shown.status, shown.readAt ? '' : 'reading…', 'faint');
+  }
+  const count = marks && marks.keys.length + ' interrupted, read ' + ago(marksAt) + (marks.gaps.length ? ', but the list is incomplete:' : '');
+  set($('markstate'), marksStatus || count || '', marksStatus.startsWith('failed') || marks?.gaps.length ? 'bad' : 'faint');
+  $('marklist').classList.toggle('old', Boolean(marks) && since(marksAt) > OLD_MARKS_MS);
+}
+
+async function repeat(poll) {
+  for (;;) {
+    await poll().catch(console.error);
+    await sleep(POLL_MS);
+  }
+}
+
+function applyFilter() {
+  renderLocks();
+  renderMarks();
+}
+
+$('filter').oninput = applyFilter;
+$('read').onclick = readMarks;
+addEventListener('pointerdown', () => { pressedAt = now(); });
+for (const type of ['pointerup', 'pointercancel']) addEventListener(type, () => { pressedAt = null; });
+addEventListener('keydown', event => {
+  if (event.key === '/' && document.activeElement !== $('filter')) { event.preventDefault(); $('filter').focus(); }
+  if (event.key === 'Escape' && document.activeElement === $('filter')) { $('filter').value = ''; applyFilter(); $('filter').blur(); }
+});
+// The browser slows the timers of a hidden tab.
+document.addEventListener('visibilitychange', renderAges);
+setInterval(renderAges, 250);
+renderLocks();
+repeat(pollLocks);
+repeat(pollDetails);
