@@ -12,17 +12,21 @@ use crate::backend::{
 #[cfg(feature = "cli")]
 use crate::backend::{Inventory, ServerInfo};
 use crate::clock::{self, Moment};
+use crate::error::BackendError;
 use crate::key::is_deceptive;
-use crate::lock_url::slipped;
 
-/// An error with all its sources, which have the address and the advice.
-pub(crate) fn explain(error: &dyn Error) -> String {
-    let mut text = error.to_string();
-    for source in std::iter::successors(error.source(), |&error| error.source()) {
+/// An error with its sources, which have the address and the advice.
+pub(crate) fn explain(mut error: &(dyn Error + 'static)) -> String {
+    let mut text = format!("{error:#}");
+    // A backend's error has quoted the client library's already, without what must stay hidden.
+    while !error.is::<BackendError>()
+        && let Some(source) = error.source()
+    {
         let cause = source.to_string();
         if !text.contains(&cause) {
-            text = format!("{text}: {}", slipped::hide_password(&cause));
+            text = format!("{text}: {cause}");
         }
+        error = source;
     }
     text
 }

@@ -17,9 +17,11 @@ fn shell(line: &str, url: Option<&str>) -> (i32, String) {
         .arg("-c")
         .arg(format!("lockctl() {{ \"$0\" \"$@\"; }}; {line}"))
         .arg(program);
-    for variable in ["LOCK_URL", "LOCK_APP", "LOCK_ENV"] {
+    for variable in ["LOCK_URL", "LOCK_DATABASE_URL"] {
         command.env_remove(variable);
     }
+    // The advice must not rely on these.
+    command.env("LOCK_APP", "app").env("LOCK_ENV", "prod");
     let output = command
         .envs(url.map(|url| ("LOCK_URL", url)))
         .output()
@@ -36,7 +38,12 @@ fn advised(printed: &str) -> &str {
 }
 
 fn manager(url: &str, app: &str) -> LockManager {
-    LockManager::builder().url(url).app(app).build().unwrap()
+    LockManager::builder()
+        .url(url)
+        .app(app)
+        .environment("prod")
+        .build()
+        .unwrap()
 }
 
 async fn pay(locks: &LockManager, key: &str) {
@@ -197,4 +204,19 @@ async fn a_mark_is_shown_with_the_commands_that_resolve_it() {
     let (code, printed) = shell(advised(&shown), Some(&url));
     assert!(code == 0 && printed.contains("as not done"), "{printed}");
     assert_eq!(locks.interrupted("-it's").await.unwrap(), None);
+}
+
+#[tokio::test]
+async fn each_listed_mark_has_the_command_that_clears_it_and_no_later_one() {
+    let server = RedisServer::start();
+    let url = format!("redis://{}", server.address());
+    let locks = manager(&url, "payments");
+    crate::interrupt(&locks, "-it's").await;
+    let (_, listed) = shell("lockctl --app payments ls --interrupted", Some(&url));
+    let row = listed.lines().nth(1).unwrap();
+    let (_, command) = row.rsplit_once("  ").unwrap();
+    assert_eq!(shell(command, Some(&url)).0, 0, "{listed}");
+    crate::interrupt_with_ttl(&locks, "-it's", DAY * 2).await;
+    assert_eq!(shell(command, Some(&url)).0, 3);
+    assert!(locks.interrupted("-it's").await.unwrap().is_some());
 }

@@ -46,8 +46,10 @@ pub(crate) fn bare(server: &RedisServer) -> String {
 
 /// A manager of the source that has the names of the target's URL.
 pub(crate) fn manager_beside(source: &RedisServer, target_url: &str) -> LockManager {
-    let names = target_url.split_once("?app=").map(|(_, names)| names);
-    let query = names.map_or(String::new(), |names| format!("?app={names}"));
+    let (_, parameters) = target_url.split_once('?').unwrap();
+    let is_name = |it: &&str| it.starts_with("app=") || it.starts_with("env=");
+    let names: Vec<_> = parameters.split('&').filter(is_name).collect();
+    let query = format!("?{}", names.join("&"));
     let builder = tests::server::manager_builder(&format!("{}{query}", bare(source)));
     builder.lease(timing::long_lease()).build().unwrap()
 }
@@ -389,13 +391,17 @@ async fn the_documented_permissions_and_scan_are_enough_and_no_password_is_print
 #[tokio::test]
 async fn an_empty_source_gives_3_and_names_the_likely_causes() {
     let [source, target] = [(); 2].map(|()| RedisServer::start());
-    let elsewhere = LockManager::from_url(&format!("{}?app=other", bare(&source))).unwrap();
+    let elsewhere =
+        LockManager::from_url(&format!("{}?app=other&env=prod", bare(&source))).unwrap();
     store(&elsewhere, "boleto:1", 7).await;
     source.manager().lock("plain").run(async {}).await.unwrap();
     for options in [&[][..], &["--write"]] {
         let output = copy(&target.url(), &bare(&source), options);
         assert_eq!(output.code, NOT_HELD, "{output:?}");
-        assert!(!output.out.contains("nothing to write"), "{output:?}");
+        assert!(
+            output.out.lines().last().unwrap().starts_with("empty:"),
+            "{output:?}"
+        );
         for cause in ["database number", "appendonly", "Only go on"] {
             assert!(output.complaints.contains(cause), "{output:?}");
         }
@@ -423,7 +429,7 @@ async fn a_target_that_evicts_keys_gets_a_warning() {
 fn a_backend_that_cannot_take_part_is_refused_with_the_reason() {
     let server = RedisServer::start();
     let redis = &*server.url();
-    let quorum = "redlock://127.0.0.1:1,127.0.0.1:2,127.0.0.1:3";
+    let quorum = "redlock://127.0.0.1:1,127.0.0.1:2,127.0.0.1:3?app=tests&env=kit";
     for (target, source, reason) in [
         (redis, "postgres://me@127.0.0.1:1/db", "lockctl record"),
         (redis, quorum, "the source keeps no results"),
@@ -439,19 +445,108 @@ fn a_backend_that_cannot_take_part_is_refused_with_the_reason() {
     }
 }
 
-#[tokio::test]
-async fn one_node_of_a_cluster_is_not_taken_for_the_whole_source() {
-    let cluster = Cluster::start();
-    store(&cluster.manager(), "boleto:1", 7).await;
-    let node = cluster
-        .servers()
-        .get(cluster.master_of("boleto:1"))
-        .unwrap();
+/// It has nearly every key, so asking it for some keys wouldn't show that it lacks others.
+#[test]
+fn one_node_of_a_cluster_is_refused_as_the_source_even_without_info() {
+    let settings = Settings::default().cluster();
+    let node = RedisServer::with(settings.line("cluster-require-full-coverage no"));
+    let raw = node.raw();
+    let slots: Vec<_> = (1..16_384).map(|slot| slot.to_string()).collect();
+    let mut command = vec!["CLUSTER", "ADDSLOTS"];
+    command.extend(slots.iter().map(String::as_str));
+    raw.run::<()>(&command);
+    let is_up = || raw.run::<String>(&["CLUSTER", "INFO"]).contains("state:ok");
+    timing::block_until("it has its slots", timing::timeout(), is_up);
     let target = RedisServer::start();
-    let output = copy(&target.url(), &bare(node), &["--write", "--json"]);
+    for permission in ["+info", "-info"] {
+        raw.run::<()>(&["ACL", "SETUSER", "default", permission]);
+        for protocol in [2, 3] {
+            let source = format!("{}?protocol={protocol}", bare(&node));
+            let output = copy(&target.url(), &source, &["--write"]);
+            assert_eq!((output.code, &*output.out), (USAGE_ERROR, ""), "{output:?}");
+            assert!(output.complaints.contains("redis+cluster://"), "{output:?}");
+        }
+    }
+}
+
+#[test]
+fn a_replica_is_refused_on_either_side() {
+    let [master, replica, other] = [(); 3].map(|()| RedisServer::start());
+    replica
+        .raw()
+        .run::<()>(&["REPLICAOF", "127.0.0.1", &master.port().to_string()]);
+    for is_read_only in ["yes", "no"] {
+        replica
+            .raw()
+            .run::<()>(&["CONFIG", "SET", "replica-read-only", is_read_only]);
+        for (target, source, role) in [(&other, &replica, "source"), (&replica, &other, "target")] {
+            let output = copy(&target.url(), &bare(source), &["--write"]);
+            assert_eq!(output.code, USAGE_ERROR, "{output:?}");
+            assert!(
+                output.complaints.contains(&format!("{role} is a replica")),
+                "{output:?}"
+            );
+        }
+    }
+}
+
+#[test]
+fn a_source_whose_writes_are_paused_gets_that_cause() {
+    let [source, target] = [(); 2].map(|()| RedisServer::start());
+    source
+        .raw()
+        .run::<()>(&["CLIENT", "PAUSE", "600000", "WRITE"]);
+    let output = copy(&target.url(), &bare(&source), &[]);
     assert_eq!(output.code, lockruntime::cli::NO_REPLY, "{output:?}");
-    assert!(output.complaints.contains("redis+cluster://"), "{output:?}");
-    assert_eq!(counts(&output), json!({}));
+    assert!(output.complaints.contains("CLIENT UNPAUSE"), "{output:?}");
+}
+
+#[tokio::test]
+async fn a_result_without_a_ttl_is_copied_once_it_has_got_one_as_advised() {
+    let [source, target] = [(); 2].map(|()| RedisServer::start());
+    store(&source.manager(), "boleto:1", 7).await;
+    source
+        .raw()
+        .run::<()>(&["PERSIST", &result_key("boleto:1")]);
+    let output = copy(&target.url(), &bare(&source), &["--write"]);
+    assert_eq!(output.code, lockruntime::cli::NO_REPLY, "{output:?}");
+    assert!(output.out.contains("Don't delete it"), "{output:?}");
+    let name = output
+        .out
+        .split("EXPIRE '")
+        .nth(1)
+        .unwrap()
+        .split('\'')
+        .next()
+        .unwrap();
+    let name = name.replace("APP:ENV:KEY", "tests:kit:boleto:1");
+    source.raw().run::<()>(&["EXPIRE", &name, "3600"]);
+    assert_eq!(
+        copy(&target.url(), &bare(&source), &["--write"]).code,
+        SUCCESS
+    );
+    assert_eq!(store(&target.manager(), "boleto:1", 0).await, 7);
+}
+
+/// The result expires on both servers between the two reads.
+#[tokio::test]
+async fn a_dry_run_counts_a_result_that_expires_meanwhile_as_expired() {
+    let [source, target] = [(); 2].map(|()| RedisServer::start());
+    for key in ["boleto:1", "boleto:2"] {
+        store(&source.manager(), key, 7).await;
+    }
+    store(&target.manager(), "boleto:2", 7).await;
+    let proxy = tests::fault::Proxy::before(&source.address());
+    let raw = source.raw();
+    let key = result_key("boleto:1");
+    let _never_sprung = proxy.swallow_requests(move |request: &tests::fault::Request| {
+        if request.has(&key) {
+            raw.run::<()>(&["SET", &key, " \n7", "PX", "900"]);
+        }
+        false
+    });
+    let output = copy(&target.url(), &format!("redis://{}", proxy.address()), &[]);
+    assert!(output.out.ends_with("\nnothing to write\n"), "{output:?}");
 }
 
 #[tokio::test]

@@ -202,7 +202,11 @@ async fn a_server_that_is_down_gives_1() {
         partial,
         copy(&server.url(), &bare(&alive), &["--write"]),
         copy(&alive.url(), &bare(&server), &["--write"]),
-        copy("postgres://me@127.0.0.1:1/db", &bare(&alive), &["--write"]),
+        copy(
+            "postgres://me@127.0.0.1:1/db?app=a&env=b",
+            &bare(&alive),
+            &["--write"],
+        ),
     ] {
         assert_eq!(output.code, NO_REPLY, "{output:?}");
         assert!(
@@ -355,4 +359,25 @@ async fn only_a_terminal_gets_a_counter() {
         copy_to(&mut io::sink(), &servers, false),
         (SUCCESS, String::new())
     );
+}
+
+/// The lock is granted, but the release that carries the result never arrives.
+#[tokio::test]
+async fn a_write_that_the_target_has_not_confirmed_is_a_failure() {
+    let [source, target] = [(); 2].map(|()| RedisServer::start());
+    store(&source.manager(), "boleto:1", 7).await;
+    interrupt(&target.manager(), "boleto:3").await;
+    let proxy = Proxy::before(&target.address());
+    let url = target.url_at(&proxy.address());
+    let commands: [&dyn Fn() -> tests::lockctl::Output; 3] = [
+        &|| copy(&url, &bare(&source), &["--write"]),
+        &|| crate::recording::record(&url, "boleto:<id>", "id\n2\n", &["--write"]),
+        &|| tests::lockctl::lockctl(&url, &["resolve", "boleto:3", "--done"]),
+    ];
+    let _trap = proxy.swallow_requests(|request: &Request| request.has("succeeded"));
+    for command in commands {
+        let output = command();
+        assert_eq!(output.code, NO_REPLY, "{output:?}");
+        assert_eq!(target.raw().keys(&result_key("*")), [""; 0]);
+    }
 }

@@ -4,7 +4,7 @@ use std::future::ready;
 use std::time::{Duration, SystemTime};
 
 use humantime::{format_rfc3339_seconds, parse_rfc3339};
-use lockruntime::cli::{NOT_HELD, SUCCESS};
+use lockruntime::cli::{NOT_HELD, SUCCESS, USAGE_ERROR};
 use lockruntime::testing::TestLocks;
 use lockruntime::{Resolution, Resolved};
 use tests::fault::Proxy;
@@ -49,20 +49,27 @@ async fn an_answer_with_expires_only_resolves_the_mark_that_was_listed() {
 }
 
 #[tokio::test]
-async fn a_mark_is_cleared_without_expires_but_with_a_warning() {
-    let server = RedisServer::start();
-    let locks = server.manager();
-    for command in [&["resolve", "k", "--not-done"][..], &["forget", "k"]] {
-        for format in [&[][..], &["--json"]] {
-            interrupt(&locks, "k").await;
-            for (code, warns) in [(SUCCESS, true), (NOT_HELD, false)] {
-                let output = lockctl(&server.url(), &[command, format].concat());
+async fn no_command_clears_a_mark_without_its_expiry() {
+    on_each_backend(async |url, locks| {
+        interrupt(locks, "k").await;
+        for (command, code, advice) in [
+            (
+                &["resolve", "k", "--not-done"][..],
+                USAGE_ERROR,
+                "--expires",
+            ),
+            (&["forget", "k"], NOT_HELD, "`resolve`"),
+        ] {
+            for format in [&[][..], &["--json"]] {
+                let output = lockctl(url, &[command, format].concat());
                 assert_eq!(output.code, code, "{output:?}");
-                assert_eq!(output.complaints.contains("warning"), warns, "{output:?}");
+                assert!(output.complaints.contains(advice), "{output:?}");
+                assert!(output.complaints.ends_with(" show k\n"), "{output:?}");
+                assert!(locks.interrupted("k").await.unwrap().is_some(), "{url}");
             }
-            assert_eq!(locks.interrupted("k").await.unwrap(), None);
         }
-    }
+    })
+    .await;
 }
 
 #[tokio::test]

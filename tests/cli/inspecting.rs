@@ -284,7 +284,7 @@ fn watch_refreshes_and_ends_when_nobody_reads() {
 #[test]
 fn watch_fails_when_no_refresh_had_a_reply() {
     let nobody = Port::claim();
-    let url = format!("redis://127.0.0.1:{}", nobody.number());
+    let url = format!("redis://127.0.0.1:{}?app=a&env=b", nobody.number());
     let output = lockctl(&url, &["watch", "--times", "1", "--json"]);
     assert_eq!(output.code, NO_REPLY, "{output:?}");
     let error = output.json()["error"].as_str().unwrap().to_owned();

@@ -12,6 +12,7 @@ mod expiry;
 mod inspecting;
 mod interrupted;
 mod lists;
+mod names;
 mod patience;
 mod program;
 mod recording;

@@ -99,7 +99,8 @@ async fn check(command: &str, url: &str, locks: &LockManager) {
         "busy" => {
             interrupt(locks, key).await;
             let _guard = locks.lock(key).acquire().await.unwrap();
-            let output = run(url, format!("resolve {key} --not-done --json"), NOT_HELD).await;
+            let line = format!("resolve {key} --not-done --expires 2027-01-07T14:03:09Z --json");
+            let output = run(url, line, NOT_HELD).await;
             assert_eq!(output.json().get("outcome").unwrap(), "busy");
         }
         "replace" => {

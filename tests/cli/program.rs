@@ -60,6 +60,10 @@ fn an_empty_variable_counts_as_unset() {
         &["--url", &*empty, "ls"][..],
         &["--url", &*empty, "--app", "", "--env", "", "ls", ""],
     ] {
+        let (code, errors) = run(&names, words);
+        assert_eq!(code, Some(2), "{words:?}");
+        assert!(errors.contains("missing `app` and `env`"), "{errors}");
+        let names = [("LOCK_APP", "shop"), ("LOCK_ENV", "qa")];
         assert_eq!(run(&names, words), (Some(0), String::new()), "{words:?}");
     }
     for (variables, name) in [
@@ -118,25 +122,44 @@ async fn times_are_the_same_in_every_time_zone() {
     tidy::end(&server, "time-zones", timing::lease(), 0).await;
 }
 
-/// A script that has set the variable for `show` keeps the output of its `ls`.
 #[test]
-fn ls_and_watch_only_read_the_variable_of_the_database_without_a_storage() {
+fn every_command_with_a_database_reads_its_variable() {
     let server = RedisServer::start();
-    for words in [&["ls"][..], &["watch", "--times", "1"]] {
-        for (url, reads) in [("none://?app=a&env=b", true), (&server.url(), false)] {
-            let mut command = program();
-            command
-                .env("LOCK_DATABASE_URL", "no URL")
-                .env("LOCK_URL", url);
-            let output = command.args(words).stderr(Stdio::piped()).output().unwrap();
-            let complaints = String::from_utf8(output.stderr).unwrap();
-            // without a driver, the complaint is that the feature is missing
-            let is_about_it = complaints.contains("LOCK_DATABASE_URL");
-            assert_eq!(
-                (is_about_it, output.status.success()),
-                (reads, !reads),
-                "{complaints}"
-            );
-        }
+    for line in [
+        "ls",
+        "watch --times 1",
+        "show k",
+        "forget k",
+        "doctor",
+        "sweep",
+    ] {
+        let mut command = program();
+        command
+            .env("LOCK_DATABASE_URL", "no URL")
+            .env("LOCK_URL", server.url());
+        let output = command
+            .args(line.split(' '))
+            .stderr(Stdio::piped())
+            .output()
+            .unwrap();
+        let complaints = String::from_utf8(output.stderr).unwrap();
+        // without a driver, the complaint is that the feature is missing
+        assert!(
+            complaints.contains("LOCK_DATABASE_URL"),
+            "{line}: {complaints}"
+        );
     }
+    // The variable doesn't keep you from listing the backend's marks.
+    let mut command = program();
+    command
+        .env("LOCK_DATABASE_URL", "no URL")
+        .env("LOCK_URL", server.url());
+    assert!(
+        command
+            .args(["ls", "--interrupted"])
+            .output()
+            .unwrap()
+            .status
+            .success()
+    );
 }

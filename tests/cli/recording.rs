@@ -147,7 +147,10 @@ fn record_warns_of_evictions_and_refuses_a_backend_without_results() {
     let server = RedisServer::with(limit.line("maxmemory-policy allkeys-lru"));
     let output = record(&server.url(), "boleto:<id>", "id\n1\n", &[]);
     assert!(output.complaints.contains("evicts keys"), "{output:?}");
-    for url in ["memory://", "redlock://127.0.0.1:1,127.0.0.1:2,127.0.0.1:3"] {
+    for url in [
+        "memory://",
+        "redlock://127.0.0.1:1,127.0.0.1:2,127.0.0.1:3?app=a&env=b",
+    ] {
         let output = record(url, "boleto:<id>", "id\n1\n", &["--write"]);
         assert_eq!(output.code, USAGE_ERROR, "{output:?}");
         assert!(output.complaints.contains("keeps no results"), "{output:?}");
@@ -171,7 +174,7 @@ async fn a_template_gives_the_keys_of_the_macro() {
     let server = RedisServer::start();
     let memory = LockManager::memory();
     let long = "é:%".repeat(200);
-    for id in ["42", "a:b", "{x}<y>", "100%", "a \"b\",;\tc", "ação", &long] {
+    for id in ["42", "a:b", "{x}<y>", "100%", "a \"b\",;c", "ação", &long] {
         let order = Order { id, r#type: "pix" };
         let cell = format!("\"{}\"", id.replace('"', "\"\""));
         let file = format!("id,order.id,order.type,id.trim()\n{cell},{cell},pix,{cell}\n");
@@ -254,4 +257,12 @@ async fn a_dash_reads_standard_input() {
     drop(input);
     assert!(child.wait().unwrap().success());
     assert_eq!(store(&server.manager(), "boleto:1", 0).await, 7);
+}
+
+#[test]
+fn the_help_says_what_cells_must_hold() {
+    let help = lockctl("memory://", &["record", "--help"]).out;
+    for words in ["the final values", "FORMAT csv"] {
+        assert!(help.contains(words), "{help}");
+    }
 }

@@ -33,7 +33,10 @@ fn every_way_to_save_a_table_gives_the_same_keys_and_values() {
         PLAIN.replace("007", " \"007\" "),
         PLAIN.replace("name,id,receipt", "Name,ID,\"Receipt\""),
         format!("Charges by id; receipt\nid,,\n\n{PLAIN}"),
-        format!("Exported,2027-01-04,by Ana\n{PLAIN}"),
+        format!("Exported,2027-01-04\n{PLAIN}"),
+        PLAIN.replacen('\n', ",\n", 1),
+        PLAIN.replace('\n', ",\n").replacen(",\n", "\n", 1),
+        PLAIN.replace("Ana", "\"Rua A, 5\nSala 2, fundos, Centro\""),
         format!("Account,12345,\n{PLAIN}"),
         PLAIN.replace("Ana", "ID"),
         format!("sep=;\n{}", separated(";")),
@@ -72,13 +75,25 @@ fn every_way_to_save_a_table_gives_the_same_keys_and_values() {
 fn a_mistake_names_its_line_and_cause_and_nothing_is_written() {
     let server = RedisServer::start();
     let large = format!("2,\"\"\"{}\"\"\",", "x".repeat(256 * 1_024));
-    let rows: [(&[u8], &str); 17] = [
+    let rows: [(&[u8], &str); _] = [
+        (b"\"INV-7 \",1,", "spaces around it"),
+        (b"INV-7 ,1,", "spaces around it"),
+        (b"\" 2\",1,", "spaces around it"),
+        (b"2\x01,1,", "control character"),
+        (b"'+5500123,1,", "marks text"),
+        (br#"2, "{""n"":7}","#, "a space before its opening quote"),
+        (
+            br#"2, "{""n"":7,""m"":8}","#,
+            "a space before its opening quote",
+        ),
+        (b"2,1,\"urgent\n3,1,pipe 3\"", "other rows in it"),
+        (b"2,1,Lu,", "cells (3 and 4)"),
         (b"2.37909E+46,1,", "spreadsheet has rounded"),
         (b"\"2,37909E+46\",1,", "spreadsheet has rounded"),
         (b"1e+21,1,", "spreadsheet has rounded"),
         (b"2,2.37909E+46,", "spreadsheet has rounded"),
         (b"42.0,1,", "for a float"),
-        (b"#N/A,1,", "instead of an id"),
+        (b"#N/A,1,", "unlike the ids"),
         (b"'002,1,", "marks text"),
         (b" ,1,", "the column id is empty"),
         (b"Jo\xe3o,1,", "UTF-8"),
@@ -114,8 +129,31 @@ fn a_mistake_names_its_line_and_cause_and_nothing_is_written() {
 fn a_file_without_a_clear_table_is_refused() {
     let server = RedisServer::start();
     let cut_off = to_utf16("id\n12", u16::to_le_bytes);
-    let files: [(&[u8], &str); 17] = [
+    let files: [(&[u8], &str); _] = [
         (b"", "is empty"),
+        (b"41,5\n42,6\n\nid,cents\n43,7\n", "line 1: this is as full"),
+        (b"41,5,\nid,cents,note\n43,7,\n", "line 1: this is as full"),
+        (
+            b"ID,R-77,\ndate,id,Card Last4\n2027-01-04,42,1234\n",
+            "line 2: this looks like a second",
+        ),
+        (
+            b"id,cents,last4\n1,5,1234\ncents,id,last4\n7,2,1234\n",
+            "line 3: this looks like a second",
+        ),
+        (
+            b"id\tnote\n1\t\"urgent\n2\tb\n3\tpipe 3\"\n",
+            "line 2: a double quote",
+        ),
+        (
+            b"id\n12345678901234500\n12345678901234600\n",
+            "line 2: all long ids",
+        ),
+        (b"id\nNULL\n", "line 2: the column id has NULL"),
+        (
+            b"id\n1\n2\x00\r\x00\n\x00",
+            "line 3: this row is in another encoding",
+        ),
         (b"id\n\n", "no rows"),
         (b"1\n2\n", "no column is called id"),
         (b"id|name\n1|a\n", "no column is called id"),
@@ -123,27 +161,27 @@ fn a_file_without_a_clear_table_is_refused() {
         (b"id\n1,234\n", "cells (1 and 2)"),
         (b"id\n1;paid\n", "a semicolon or a tab"),
         (b"id\n\"1\";\"paid\"\n", "a semicolon or a tab"),
-        (b"1\n20\nid\n3\n", "line 1: this looks like a row"),
+        (b"1\n20\nid\n3\n", "line 1: this is as full as a row"),
         (
             b"ref,cents\nr-1,5\nid,cents\nr-2,7\n",
-            "line 2: this looks like a row",
+            "line 1: this is as full as a row",
         ),
         (
             b"id,cents\n1,5\ncents,id\n7,2\n",
-            "line 3: this is a second header",
+            "line 3: this looks like a second header",
         ),
         (
             b"id,cents\n1,5\namount,ID\n7,2\n",
-            "line 3: this is a second header",
+            "line 3: this looks like a second header",
         ),
         (b"name,id\na,\"12", "isn't closed"),
         (
             b"ord-99,2\nid,r\nord-100,3\n",
-            "line 1: this looks like a row",
+            "line 1: this is as full as a row",
         ),
         (
             b"id,a1\n1,5\na1,id\n7,2\n",
-            "line 3: this is a second header",
+            "line 3: this looks like a second header",
         ),
         (b"PK\x03\x04\0\0", "workbook"),
         (cut_off.split_last().unwrap().1, "cut off"),
@@ -164,7 +202,6 @@ fn an_id_that_may_be_real_is_kept_and_a_doubtful_one_gets_a_warning() {
         ("23790123456000000012345678901234567890000015000", 0),
         ("42.00", 1),
         ("1.234.567", 1),
-        ("1234567890123450000", 1),
     ] {
         let json = record(&server.url(), "<id>", format!("id\n{id}\n"), &["--json"]).json();
         assert_eq!(json["source"]["firstKeys"], json!([id]));
@@ -173,18 +210,79 @@ fn an_id_that_may_be_real_is_kept_and_a_doubtful_one_gets_a_warning() {
 }
 
 #[test]
-fn a_title_with_numbers_is_not_taken_for_a_row() {
+fn a_title_that_is_emptier_than_the_header_is_skipped() {
     let server = RedisServer::start();
     for file in [
         "Conta;12345678;\ndata;id;valor\n04/01/2027;42;9,90\n",
-        "Account,12345678\ndate,id\n2027-01-04,42\n",
-        "Account,12345678\r\n\r\nname,id\r\nAna,42\r\n",
-        "2027,,\nid,date,note\n42,2027-01-04,a\n",
-        "2027-01-04\nid\n42\n",
-        "Charges of 2027\nid\n42\n",
+        "Account,12345678\r\n\r\nname,id,cents\r\nAna,42,5\r\n",
+        "2027,,\nid,date,note\n42,,\n",
+        "sep=;\nid\n42\n",
     ] {
         let output = record(&server.url(), "<id>", file, &["--json"]);
         assert_eq!(output.code, SUCCESS, "{file:?}: {output:?}");
         assert_eq!(output.json()["source"]["firstKeys"], json!(["42"]));
     }
+}
+
+#[test]
+fn an_id_must_look_like_those_of_the_first_keys() {
+    let server = RedisServer::start();
+    for (first, like, unlike) in [
+        (
+            "4?",
+            "7 1234567",
+            "46id '+5500123 Total None #N/D 4-6 46.00",
+        ),
+        ("ord-?", "ord-1000 inv-7", "ord-46id total 46 ord- ORD-7"),
+        ("a?f09c?e", "12345678 abcdefab", "none A1F09C1E"),
+        ("ana?", "bo7", "total"),
+    ] {
+        let ids = (1..=5).map(|number| first.replace('?', &number.to_string()));
+        let start = format!("id\n{}\n", ids.collect::<Vec<_>>().join("\n"));
+        let output = record(
+            &server.url(),
+            "<id>",
+            format!("{start}{}", like.replace(' ', "\n")),
+            &[],
+        );
+        assert_eq!(output.code, SUCCESS, "{like}: {output:?}");
+        for id in unlike.split(' ') {
+            let output = record(&server.url(), "<id>", format!("{start}{id}\n"), &[]);
+            assert_eq!(output.code, USAGE_ERROR, "{id}: {output:?}");
+            assert!(output.complaints.contains("line 7: "), "{output:?}");
+        }
+    }
+}
+
+#[test]
+fn a_header_in_another_encoding_is_named_as_the_cause() {
+    let server = RedisServer::start();
+    let output = record(&server.url(), "<Número>", b"N\xfamero\n42\n", &[]);
+    for words in ["line 1: ", "another encoding than UTF-8"] {
+        assert!(output.complaints.contains(words), "{output:?}");
+    }
+}
+
+#[cfg(target_os = "linux")]
+#[test]
+fn a_long_line_and_many_title_rows_need_little_memory() {
+    let server = RedisServer::start();
+    let folder = tests::server::Folder::new("record");
+    let path = folder.path().join("rows.csv");
+    let titles = "a title of twenty b\n".repeat(200_000);
+    std::fs::write(
+        &path,
+        format!("{}\n{titles}id,cents\n42,5\n", "x".repeat(20_000)),
+    )
+    .unwrap();
+    let mut command = std::process::Command::new("sh");
+    command.args([
+        "-c",
+        r#"ulimit -d 500000 && exec "$@""#,
+        "sh",
+        env!("CARGO_BIN_EXE_lockctl_program"),
+    ]);
+    command.args(["--url", &server.url(), "record", "<id>", "--ttl=1h"]);
+    let output = command.arg(path).output().unwrap();
+    assert!(output.status.success(), "{output:?}");
 }

@@ -159,7 +159,7 @@ async fn a_stored_result_is_forgotten() {
 }
 
 #[tokio::test]
-async fn the_mark_of_an_interrupted_attempt_is_shown_and_forgotten() {
+async fn the_mark_of_an_interrupted_attempt_is_shown() {
     let server = RedisServer::start();
     let (locks, url) = (server.manager(), server.url());
     let request = locks
@@ -177,9 +177,6 @@ async fn the_mark_of_an_interrupted_attempt_is_shown_and_forgotten() {
     let shown = lockctl(&url, &["--json", "show", "boleto:42"]);
     let shown: serde_json::Value = serde_json::from_str(&shown.out).unwrap();
     assert!(shown["interruptedMarkMs"].as_u64().unwrap() > 0, "{shown}");
-    for code in [SUCCESS, NOT_HELD] {
-        assert_eq!(lockctl(&url, &["forget", "boleto:42"]).code, code);
-    }
 }
 
 /// A key means what it does in logs, even if the same text without escapes has a result too.

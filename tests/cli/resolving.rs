@@ -41,9 +41,18 @@ async fn each_answer_reaches_the_retries() {
         "{refused:?}"
     );
 
+    let shown = lockctl(&server.url(), &["show", "unpaid", "--json"]).json();
+    let expires = shown["expiresAt"].as_str().unwrap();
     let output = lockctl(
         &server.url(),
-        &["resolve", "unpaid", "--not-done", "--json"],
+        &[
+            "resolve",
+            "unpaid",
+            "--not-done",
+            "--expires",
+            expires,
+            "--json",
+        ],
     );
     let expected = json!({ "key": "unpaid", "resolved": true, "outcome": "notDone" });
     assert_eq!((output.code, output.json()), (SUCCESS, expected));
@@ -117,7 +126,15 @@ async fn a_key_that_is_busy_or_not_marked_stays_as_it_is() {
         ("paid", "notMarked"),
         ("new", "notMarked"),
     ] {
-        let output = lockctl(&server.url(), &["resolve", key, "--not-done"]);
+        let output = lockctl(
+            &server.url(),
+            &[
+                "resolve",
+                key,
+                "--not-done",
+                "--expires=2027-01-07T14:03:09Z",
+            ],
+        );
         assert_eq!((output.code, &*output.out), (NOT_HELD, ""));
         assert!(
             output.complaints.ends_with(&format!(" show {key}\n")),

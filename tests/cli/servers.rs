@@ -83,7 +83,10 @@ fn what_cannot_be_done_has_its_exit_code_and_says_what_to_do() {
     let output = lockctl("ftp://here", &["ls"]);
     assert_eq!(output.code, USAGE_ERROR, "{output:?}");
     let nobody = Port::claim();
-    let output = lockctl(&format!("redis://127.0.0.1:{}", nobody.number()), &["ls"]);
+    let output = lockctl(
+        &format!("redis://127.0.0.1:{}?app=a&env=b", nobody.number()),
+        &["ls"],
+    );
     assert_eq!(output.code, NO_REPLY, "{output:?}");
     assert!(output.complaints.contains("can't be reached"), "{output:?}");
     let output = lockctl("memory://", &["--help"]);

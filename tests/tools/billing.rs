@@ -20,14 +20,14 @@ async fn cancel(id: u64, work: Duration) -> Result<(), LockError> {
     Ok(())
 }
 
-#[distributed_lock(key = "export:<id>", mode = "reject")]
-async fn export(id: u64, work: Duration) -> Result<(), LockError> {
+#[distributed_lock(key = "import:<id>")]
+async fn import(id: u64, work: Duration) -> Result<(), LockError> {
     sleep(work).await;
     Ok(())
 }
 
-#[distributed_lock(key = "import:<id>")]
-async fn import(id: u64, work: Duration) -> Result<(), LockError> {
+#[distributed_lock(key = "report:<id>", permits = 3)]
+async fn report(id: u64, work: Duration) -> Result<(), LockError> {
     sleep(work).await;
     Ok(())
 }
@@ -47,8 +47,8 @@ async fn main() -> Result<(), Box<dyn Error>> {
         match function {
             "pay" => calls.spawn(run_after(start, pay(id, work))),
             "cancel" => calls.spawn(run_after(start, cancel(id, work))),
-            "export" => calls.spawn(run_after(start, export(id, work))),
             "import" => calls.spawn(run_after(start, import(id, work))),
+            "report" => calls.spawn(run_after(start, report(id, work))),
             _ => return Err(format!("there is no function {function}").into()),
         };
     }

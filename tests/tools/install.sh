@@ -86,3 +86,8 @@ install_firewall() {
     { install nftables && { command -v ip > /dev/null || install iproute2; }; } || true
   fi
 }
+
+# The browser's package can't be unpacked, and isn't worth a prompt, so only root installs it.
+provide_browser() {
+  has google-chrome || has chromium || { [ "$(id -u)" = 0 ] && install chromium && has chromium; }
+}

@@ -6,12 +6,13 @@
 )]
 
 use std::net::SocketAddr;
+use std::time::Duration;
 
 use lockruntime::LockManager;
 use lockruntime::web::Dashboard;
 use serde_json::{Value, json};
 use tests::{RedisServer, timing};
-use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 
 /// Serves a router until the test ends.
@@ -43,34 +44,20 @@ async fn request_from(site: &str, address: SocketAddr, head: &str, content: &str
     (status, response)
 }
 
-/// The updates that an open page receives.
-struct Live(tokio::io::Lines<BufReader<TcpStream>>);
-
-impl Live {
-    async fn open(address: SocketAddr, path: &str) -> Self {
-        let mut stream = TcpStream::connect(address).await.unwrap();
-        let request = format!("GET {path} HTTP/1.1\r\nhost: {address}\r\n\r\n");
-        stream.write_all(request.as_bytes()).await.unwrap();
-        Self(BufReader::new(stream).lines())
-    }
-
-    async fn next(&mut self) -> Value {
+/// Polls as an open page does, until an update passes the check.
+async fn poll(address: SocketAddr, path: &str, check: impl Fn(&Value) -> bool) -> Value {
+    let polling = async {
         loop {
-            let line = timing::soon("an update", self.0.next_line())
-                .await
-                .unwrap()
-                .unwrap();
-            if let Some(data) = line.strip_prefix("data: ") {
-                return serde_json::from_str(data).unwrap();
+            let (_, response) = request(address, &format!("GET {path}"), "").await;
+            assert!(response.contains("cache-control: no-store"), "{response}");
+            let update = serde_json::from_str(response.split_once("\r\n\r\n").unwrap().1).unwrap();
+            if check(&update) {
+                return update;
             }
+            timing::pass(timing::millis(20)).await;
         }
-    }
-}
-
-/// Fetches the dashboard's HTML.
-pub(crate) async fn page(address: SocketAddr) -> String {
-    let (_status, response) = request(address, "GET /", "").await;
-    response.split_once("\r\n\r\n").unwrap().1.to_owned()
+    };
+    timing::soon("the update", polling).await
 }
 
 #[tokio::test]
@@ -100,11 +87,14 @@ async fn locks_appear_and_vanish() {
     let locks = server.manager();
     let dashboard = Dashboard::new(server.manager()).into_router();
     let address = serve(axum::Router::new().nest("/admin/locks", dashboard)).await;
-    let mut live = Live::open(address, "/admin/locks/live").await;
-    assert_eq!(live.next().await["locks"], json!([]));
+    let path = "/admin/locks/locks";
+    let is_empty = |update: &Value| update["list"]["locks"] == json!([]);
+    poll(address, path, is_empty).await;
     let guard = locks.lock("boleto:42").acquire().await.unwrap();
-    let shown = live.next().await;
-    assert_eq!(shown["locks"][0]["key"], "boleto:42", "{shown}");
+    let shown = poll(address, path, |it| {
+        it["list"]["locks"][0]["key"] == "boleto:42"
+    })
+    .await;
     assert_eq!(shown["mayRelease"], false);
     let (status, response) = request(address, "GET /admin/locks/lock?key=boleto:42", "").await;
     assert_eq!(status, 200);
@@ -113,15 +103,69 @@ async fn locks_appear_and_vanish() {
         "{response}"
     );
     guard.release().await.unwrap();
-    let shown = live.next().await;
-    assert_eq!(shown["locks"], json!([]));
-    let ended: u64 = shown["ended"]
-        .as_array()
-        .unwrap()
-        .iter()
-        .map(|count| count.as_u64().unwrap())
-        .sum();
-    assert_eq!(ended, 1, "{shown}");
+    assert_eq!(
+        poll(address, path, is_empty).await["list"]["overdue"],
+        json!([])
+    );
+}
+
+#[tokio::test]
+async fn a_holder_that_stopped_renewing_is_remembered_once_it_has_gone() {
+    let server = RedisServer::start();
+    let locks = server.manager();
+    let call = locks.lock("boleto:42").lease(Duration::from_secs(3_600));
+    let _guard = call.acquire().await.unwrap();
+    let record = tests::wire::record("boleto:42");
+    server.raw().run::<()>(&["EXPIRE", &record, "600"]);
+    let is_overdue = |it: &Value| it["list"]["locks"][0]["held"]["renewed"] == false;
+    let address = serve(Dashboard::new(server.manager()).into_router()).await;
+    assert_eq!(
+        poll(address, "/locks", is_overdue).await["list"]["overdue"],
+        json!([])
+    );
+    server.raw().run::<()>(&["DEL", &record]);
+    poll(address, "/locks", |it| {
+        it["list"]["overdue"][0]["key"] == "boleto:42"
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn the_details_belong_to_the_listed_key_and_not_to_its_other_reading() {
+    let locks = LockManager::memory();
+    let listed = locks.lock("5%").acquire().await.unwrap();
+    let _other = locks.lock("5%25").acquire().await.unwrap();
+    let address = serve(Dashboard::new(locks).into_router()).await;
+    let (_, response) = request(address, "GET /lock?key=5%2525", "").await;
+    assert!(
+        response.contains(&listed.owner_token().to_string()),
+        "{response}"
+    );
+}
+
+#[tokio::test]
+async fn a_nested_router_checks_the_host_of_its_own_paths_only() {
+    use tower_service::Service;
+
+    let dashboard = Dashboard::new(LockManager::memory()).allow_host("Ops.internal:8443");
+    let router = axum::Router::new().route("/pay", axum::routing::get(async || ""));
+    let mut router = router.nest("/admin", dashboard.into_router());
+    for (host, path, status) in [
+        ("evil.example", "/admin", 421),
+        ("evil.example", "/admin/locks", 421),
+        ("evil.example", "/admin/lock?key=a", 421),
+        ("evil.example", "/admin/interrupted", 421),
+        ("evil.example", "/pay", 200),
+        ("ops.internal", "/admin/locks", 200),
+        ("localhost:3000", "/admin/locks", 200),
+    ] {
+        // HTTP/2 has no Host header.
+        let in_uri = axum::http::Request::get(format!("https://{host}{path}"));
+        for request in [axum::http::Request::get(path).header("host", host), in_uri] {
+            let response = router.call(request.body(axum::body::Body::empty()).unwrap());
+            assert_eq!(response.await.unwrap().status(), status, "{host}{path}");
+        }
+    }
 }
 
 #[tokio::test]
@@ -130,8 +174,8 @@ async fn the_page_learns_its_backend_without_credentials_even_in_an_error() {
     let url = format!("redis://nobody:secret@{}?app=shop&env=qa", server.address());
     let locks = LockManager::from_url(&url).unwrap();
     let address = serve(Dashboard::new(locks).into_router()).await;
-    let update = Live::open(address, "/live").await.next().await;
-    assert!(update["error"].is_string(), "{update}");
+    let update = poll(address, "/locks", |it| it["error"].is_string()).await;
+    assert!(update["list"].is_null(), "{update}");
     assert_eq!(update["backend"], server.address());
     assert_eq!([&update["app"], &update["env"]], ["shop", "qa"]);
     assert!(!update.to_string().contains("secret"), "{update}");

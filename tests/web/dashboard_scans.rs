@@ -7,14 +7,12 @@
 
 use std::future::pending;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU32, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::time::Duration;
 
 use axum::Router;
 use axum::body::Body;
-use futures_util::StreamExt;
 use futures_util::future::join_all;
-use lockruntime::BackendError;
 use lockruntime::backend::{
     AcquireReply, AcquireRequest, Backend, BoxFuture, Capabilities, HeartbeatReply,
     HeartbeatRequest, InterruptedList, Inventory, Listing, Notifier, ReleaseRequest, Released,
@@ -22,35 +20,59 @@ use lockruntime::backend::{
 };
 use lockruntime::testing::TestLocks;
 use lockruntime::web::Dashboard;
-use tokio::time::{Instant, sleep, timeout};
+use lockruntime::{BackendError, BackendErrorKind};
+use serde_json::Value;
+use tokio::time::{sleep, timeout};
 use tower_service::Service;
 
 const SCAN: Duration = Duration::from_secs(2);
 /// A tenth of this time is enough for 50 scans.
 const OPEN: Duration = Duration::from_secs(1_000);
+const SECOND: Duration = Duration::from_secs(1);
 
 /// A backend that only has lists, and counts them.
 #[derive(Debug, Default)]
 struct Slow {
     lists: AtomicU32,
     lists_of_marks: AtomicU32,
+    is_fast: AtomicBool,
+    /// Lists fail once they have taken their time.
+    fails: AtomicBool,
+    /// Every request times out.
+    is_down: AtomicBool,
 }
 
-fn scan<T: Default>(count: &AtomicU32) -> BoxFuture<Result<T, BackendError>> {
-    count.fetch_add(1, Ordering::Relaxed);
-    Box::pin(async {
-        sleep(SCAN).await;
+impl Slow {
+    fn scan<T: Default + Send>(&self, count: &AtomicU32) -> BoxFuture<Result<T, BackendError>> {
+        count.fetch_add(1, Ordering::Relaxed);
+        let is_down = self.is_down.load(Ordering::Relaxed);
+        let is_slow = is_down || !self.is_fast.load(Ordering::Relaxed);
+        reply(is_slow, is_down || self.fails.load(Ordering::Relaxed))
+    }
+}
+
+fn reply<T: Default + Send>(is_slow: bool, fails: bool) -> BoxFuture<Result<T, BackendError>> {
+    Box::pin(async move {
+        sleep(if is_slow {
+            SCAN
+        } else {
+            Duration::from_millis(2)
+        })
+        .await;
+        if fails {
+            return Err(BackendError::new(BackendErrorKind::Timeout, "no reply"));
+        }
         Ok(T::default())
     })
 }
 
 impl Backend for Slow {
     fn list(&self, _: Listing) -> BoxFuture<Result<Inventory, BackendError>> {
-        scan(&self.lists)
+        self.scan(&self.lists)
     }
 
     fn list_interrupted(&self, _: Listing) -> BoxFuture<Result<InterruptedList, BackendError>> {
-        scan(&self.lists_of_marks)
+        self.scan(&self.lists_of_marks)
     }
 
     fn capabilities(&self) -> Capabilities {
@@ -82,7 +104,8 @@ impl Backend for Slow {
     }
 
     fn snapshot(&self, _: &str) -> BoxFuture<Result<Snapshot, BackendError>> {
-        Box::pin(pending())
+        let is_down = self.is_down.load(Ordering::Relaxed);
+        reply(is_down, is_down)
     }
 }
 
@@ -103,20 +126,31 @@ impl Site {
         }
     }
 
-    /// Reads a response until it ends or `time` is over, and returns the number of updates in it.
-    async fn open(&self, path: &str, time: Duration) -> u32 {
-        let mut updates = 0;
-        let read = async {
-            let request = axum::http::Request::get(path).body(Body::empty()).unwrap();
-            let response = self.router.clone().call(request).await.unwrap();
-            let mut body = response.into_body().into_data_stream();
-            while let Some(part) = body.next().await {
-                updates += u32::from(part.unwrap().starts_with(b"data:"));
+    async fn get(&self, path: &str) -> Value {
+        let request = axum::http::Request::get(path).header("host", "localhost");
+        let response = self
+            .router
+            .clone()
+            .call(request.body(Body::empty()).unwrap());
+        let body = axum::body::to_bytes(response.await.unwrap().into_body(), usize::MAX);
+        serde_json::from_slice(&body.await.unwrap()).unwrap()
+    }
+
+    /// Asks once a second, as an open page does, until `time` is over.
+    async fn open(&self, path: &str, time: Duration) {
+        let poll = async {
+            loop {
+                self.get(path).await;
+                sleep(SECOND).await;
             }
         };
         // The time limit closes the page.
-        let _closed = timeout(time, read).await;
-        updates
+        let _closed = timeout(time, poll).await;
+    }
+
+    async fn is_live(&self) -> bool {
+        let update = self.get("/locks").await;
+        update["error"].is_null() && update["ageMs"].as_u64().unwrap() <= 1_000
     }
 
     /// The number of scans for locks, and for marks.
@@ -134,18 +168,53 @@ async fn open_pages_share_scans_that_take_a_tenth_of_the_time() {
     let site = Site::new();
     let tabs = (0..20).map(async |tab| {
         sleep(Duration::from_millis(130) * tab).await;
-        site.open("/live", OPEN - SCAN * 2).await
+        site.open("/locks", OPEN - SCAN * 2).await
     });
-    let updates = join_all(tabs).await;
-    assert_eq!(site.scans(), (50, 0));
-    assert_eq!(updates, [50; 20]);
+    join_all(tabs).await;
+    assert!((48..=50).contains(&site.scans().0), "{:?}", site.scans());
+}
+
+#[tokio::test(start_paused = true)]
+async fn scans_that_always_fail_at_their_end_take_a_tenth_of_the_time_too() {
+    let site = Site::new();
+    site.backend.fails.store(true, Ordering::Relaxed);
+    site.open("/locks", OPEN).await;
+    assert!((45..=51).contains(&site.scans().0), "{:?}", site.scans());
+}
+
+#[tokio::test(start_paused = true)]
+async fn one_slow_scan_causes_no_pause() {
+    let site = Site::new();
+    site.backend.is_fast.store(true, Ordering::Relaxed);
+    site.open("/locks", SECOND * 5).await;
+    sleep(SECOND).await;
+    site.backend.is_fast.store(false, Ordering::Relaxed);
+    assert!(!site.is_live().await);
+    site.backend.is_fast.store(true, Ordering::Relaxed);
+    site.open("/locks", SCAN + SECOND).await;
+    assert!(site.is_live().await);
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_timeouts_of_an_outage_cause_no_pause() {
+    let site = Site::new();
+    site.backend.is_fast.store(true, Ordering::Relaxed);
+    site.open("/locks", SECOND * 5).await;
+    site.backend.is_down.store(true, Ordering::Relaxed);
+    site.open("/locks", SECOND * 12).await;
+    let update = site.get("/locks").await;
+    assert_eq!(update["error"], "no reply");
+    assert!(update["ageMs"].as_u64() >= Some(12_000), "{update}");
+    site.backend.is_down.store(false, Ordering::Relaxed);
+    site.open("/locks", SCAN + SECOND).await;
+    assert!(site.is_live().await);
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_scan_counts_even_if_its_page_is_closed() {
     let site = Site::new();
-    for _ in 0..OPEN.as_secs() {
-        site.open("/live", Duration::from_secs(1)).await;
+    for _ in 0..OPEN.as_secs() * 4 {
+        site.open("/locks", SECOND / 4).await;
     }
     assert!((45..=51).contains(&site.scans().0), "{:?}", site.scans());
 }
@@ -153,13 +222,7 @@ async fn a_scan_counts_even_if_its_page_is_closed() {
 #[tokio::test(start_paused = true)]
 async fn lists_of_marks_count_towards_the_same_tenth() {
     let site = Site::new();
-    let click = async {
-        let start = Instant::now();
-        while start.elapsed() < OPEN {
-            site.open("/interrupted", OPEN - start.elapsed()).await;
-        }
-    };
-    tokio::join!(site.open("/live", OPEN), click);
+    tokio::join!(site.open("/locks", OPEN), site.open("/interrupted", OPEN));
     let (locks, marks) = site.scans();
     assert!(locks + marks <= 52, "{locks} and {marks}");
     assert!(locks >= 10 && marks >= 10, "{locks} and {marks}");
@@ -168,7 +231,7 @@ async fn lists_of_marks_count_towards_the_same_tenth() {
 #[tokio::test(start_paused = true)]
 async fn a_click_does_not_wait_for_the_pause_of_an_open_page() {
     let site = Site::new();
-    site.open("/live", SCAN * 2).await;
-    site.open("/interrupted", SCAN * 2).await;
-    assert_eq!(site.scans(), (1, 1));
+    site.open("/locks", SCAN * 4).await;
+    site.open("/interrupted", SCAN).await;
+    assert_eq!(site.scans(), (2, 1));
 }

@@ -59,6 +59,9 @@ const NO_STORAGE: &str = "none:// has no backend, because `within` keeps its loc
 const NO_MARKS: &str = "none:// has no backend, so it has no marks or results; to see \
     a claim or a result of `within`, use lockctl show KEY --database URL";
 
+const NO_CLAIMS: &str = "--interrupted only lists the backend's marks, so it can't be used with \
+    --database; to see a claim, use lockctl show KEY --database URL";
+
 /// The program's output.
 pub struct Screen<'a> {
     out: &'a mut dyn Write,
@@ -227,6 +230,10 @@ fn act(line: Arguments, screen: &mut Screen<'_>) -> Outcome {
             return Err(Stop::Failed(NO_STORAGE.to_owned(), USAGE_ERROR));
         }
         let database = database.as_deref();
+        // LOCK_DATABASE_URL is meant for other commands, while the option asks for claims.
+        if line.command.is_about_marks() && !advice::database(database).is_empty() {
+            return Err(Stop::Failed(NO_CLAIMS.to_owned(), USAGE_ERROR));
+        }
         screen.advice = Advice::new(&line.storage, locks.system());
         match line.command {
             Command::Ls {

@@ -103,19 +103,16 @@ async fn the_dashboard_shows_a_lock() {
     let address = listener.local_addr().unwrap();
     tokio::spawn(axum::serve(listener, Dashboard::new(locks).into_router()).into_future());
     let owner = guard.owner_token().to_string();
-    for path in ["/live", "/lock?key=boleto:42"] {
-        let mut stream = std::net::TcpStream::connect(address).unwrap();
-        stream.set_read_timeout(Some(timing::timeout())).unwrap();
-        let request = format!("GET {path} HTTP/1.1\r\nhost: {address}\r\n\r\n");
-        std::io::Write::write_all(&mut stream, request.as_bytes()).unwrap();
-        let (mut seen, mut part) = (String::new(), [0; 4_096]);
-        while !seen.contains(&owner) {
-            let length = Resuming(&stream)
-                .read(&mut part)
-                .ok()
-                .filter(|length| *length > 0);
-            seen += &String::from_utf8_lossy(&part[..length.unwrap_or_else(|| panic!("{seen}"))]);
-        }
+    for path in ["/locks", "/lock?key=boleto:42"] {
+        timing::block_until("the page has the lock", timing::timeout(), || {
+            let mut stream = std::net::TcpStream::connect(address).unwrap();
+            stream.set_read_timeout(Some(timing::timeout())).unwrap();
+            let request = format!("GET {path} HTTP/1.0\r\nhost: {address}\r\n\r\n");
+            std::io::Write::write_all(&mut stream, request.as_bytes()).unwrap();
+            let mut response = String::new();
+            Resuming(&stream).read_to_string(&mut response).unwrap();
+            response.contains(&owner)
+        });
     }
 }
 

@@ -85,7 +85,9 @@ impl<'a> Table<'a> {
             }
             if offset < header.offset {
                 title_rows += 1;
-                fullest_title = fullest_title.max(Some((filled, offset)));
+                if fullest_title.is_none_or(|(most, _)| filled > most) {
+                    fullest_title = Some((filled, offset));
+                }
                 continue;
             }
             // A row with nothing but its id would make every title ambiguous.

@@ -14,6 +14,8 @@ use crate::clock::Moment;
 const PAUSE_FACTOR: u32 = 9;
 /// A scan that takes this many times as long as both its neighbours has met a stall.
 const STALL_FACTOR: u32 = 2;
+/// After a pause, pages have this long to poll, so that lists of marks can't take every turn.
+const HEAD_START: Duration = Duration::from_secs(2);
 
 /// What a scan reads.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -45,7 +47,12 @@ impl Budget {
         if scan == Scan::Interrupted && self.last == Some(Scan::Locks) {
             return Duration::ZERO;
         }
-        self.pause_ends.map_or(Duration::ZERO, |end| end.since(now))
+        let head_start = match scan {
+            Scan::Locks => Duration::ZERO,
+            Scan::Interrupted => HEAD_START,
+        };
+        let ends = self.pause_ends.map(|end| end + head_start);
+        ends.map_or(Duration::ZERO, |end| end.since(now))
     }
 
     pub(super) fn charge(&mut self, scan: Scan, started: Moment, took: Duration) {
