@@ -298,7 +298,7 @@ async fn a_refusal_or_a_lasting_silence_fails_with_its_cause() {
     ];
     let checks = cases.iter().map(async |(place, cause)| {
         for scheme in ["redis", "redis+cluster"] {
-            let url = format!("{scheme}://{place}");
+            let url = format!("{scheme}://{place}?app=a&env=b");
             let output = run(&url, "resolve k --done".to_owned(), NO_REPLY).await;
             assert!(output.complaints.contains(cause), "{url}: {output:?}");
         }

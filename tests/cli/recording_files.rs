@@ -152,7 +152,7 @@ fn a_file_without_a_clear_table_is_refused() {
         (b"id\nNULL\n", "line 2: the column id has NULL"),
         (
             b"id\n1\n2\x00\r\x00\n\x00",
-            "line 3: this row is in another encoding",
+            "line 3: this row has a NUL byte",
         ),
         (b"id\n\n", "no rows"),
         (b"1\n2\n", "no column is called id"),

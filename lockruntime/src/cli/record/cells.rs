@@ -42,7 +42,13 @@ pub(super) fn unwrap(cell: &str) -> &str {
 /// Whether a cell has this name, in any case.
 pub(super) fn is_name(cell: &str, name: &str) -> bool {
     let lower = |text| str::chars(text).flat_map(char::to_lowercase);
-    lower(trim(unwrap(cell))).eq(lower(name))
+    // This runs for every cell of the file, and few of them have the name's first character.
+    let initial = name.bytes().next().filter(u8::is_ascii);
+    let may_match = initial.is_none_or(|it| {
+        let bytes = cell.as_bytes();
+        bytes.contains(&it.to_ascii_lowercase()) || bytes.contains(&it.to_ascii_uppercase())
+    });
+    may_match && lower(trim(unwrap(cell))).eq(lower(name))
 }
 
 pub(super) fn has_space_before_quote(cell: &str) -> bool {

@@ -58,7 +58,7 @@ pub(super) async fn record(
     let template = Template::parse(&arguments.template).map_err(refuse)?;
     let name = file::name_of(&arguments.file);
     let rows = file::read(&arguments.file)
-        .and_then(|bytes| read_rows(&bytes, &template, arguments, target.key_limit()))
+        .and_then(|text| read_rows(&text, &template, arguments, target.key_limit()))
         .map_err(|why| refuse(format!("{name}: {why}")))?;
     let to = Identity::read(target, "the target").await?;
     let mut restore = Restore::start(target, describe(&name, &rows, arguments, &to), screen)?;
@@ -80,17 +80,15 @@ pub(super) async fn record(
 }
 
 fn read_rows(
-    bytes: &[u8],
+    text: &str,
     template: &Template,
     arguments: &RecordArguments,
     key_limit: usize,
 ) -> Result<Rows, String> {
-    // A byte order mark selects UTF-16. Invalid bytes become U+FFFD, which no used cell may have.
-    let (text, ..) = encoding_rs::UTF_8.decode(bytes);
     let mut columns: Vec<_> = template.columns().collect();
     let mut forms: Vec<_> = columns.iter().map(|column| Forms::new(column)).collect();
     columns.extend(arguments.value.as_deref().map(str::trim));
-    let table = Table::find(&text, &columns)?;
+    let table = Table::find(text, &columns)?;
     let mut rows = Rows {
         header_line: table.header_line(),
         ..Rows::default()

@@ -74,17 +74,21 @@ impl<'a> Table<'a> {
             let row = &records.current;
             let on_line = |why: String| format!("line {}: {why}", self.line_at(offset));
             if raw.contains('\0') {
-                return Err(on_line(format!("this row {}", cells::OTHER_ENCODING)));
+                let why = format!(
+                    "this row has a NUL byte, so it is damaged, or {}",
+                    cells::OTHER_ENCODING
+                );
+                return Err(on_line(why));
             }
             // Rows above the header count too, because a quote there can hide the first header.
             self.check_quotes(row, raw).map_err(on_line)?;
-            let filled = count_filled(row);
             let is_excel_hint = offset == 0 && raw.starts_with("sep=");
-            if filled == 0 || is_excel_hint {
+            if row.iter().all(is_blank) || is_excel_hint {
                 continue;
             }
             if offset < header.offset {
                 title_rows += 1;
+                let filled = count_filled(row);
                 if fullest_title.is_none_or(|(most, _)| filled > most) {
                     fullest_title = Some((filled, offset));
                 }
@@ -92,6 +96,7 @@ impl<'a> Table<'a> {
             }
             // A row with nothing but its id would make every title ambiguous.
             if let Some((most, title)) = fullest_title
+                && let filled = count_filled(row)
                 && most >= filled
                 && (filled > 1 || offset == header.offset)
             {
