@@ -103,7 +103,8 @@ async fn check(command: &str, url: &str, locks: &LockManager) {
         "busy" => {
             interrupt(locks, key).await;
             let _guard = locks.lock(key).acquire().await.unwrap();
-            let output = run(url, format!("resolve {key} --not-done --json"), NOT_HELD).await;
+            let line = format!("resolve {key} --not-done --expires 2027-01-07T14:03:09Z --json");
+            let output = run(url, line, NOT_HELD).await;
             assert_eq!(output.json().get("outcome").unwrap(), "busy");
         }
         "replace" => {
@@ -301,7 +302,7 @@ async fn a_refusal_or_a_lasting_silence_fails_with_its_cause() {
     ];
     let checks = cases.iter().map(async |(place, cause)| {
         for scheme in ["redis", "redis+cluster"] {
-            let url = format!("{scheme}://{place}");
+            let url = format!("{scheme}://{place}?app=a&env=b");
             let output = run(&url, "resolve k --done".to_owned(), NO_REPLY).await;
             assert!(output.complaints.contains(cause), "{url}: {output:?}");
         }

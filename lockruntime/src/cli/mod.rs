@@ -6,10 +6,9 @@ mod bench;
 mod copy;
 mod database;
 mod doctor;
-#[cfg(feature = "dashboard")]
-mod hosts;
 mod interrupted;
 mod locks;
+mod names;
 mod record;
 mod release;
 mod render;
@@ -33,6 +32,7 @@ use clap::{CommandFactory, Parser};
 
 use crate::error::ConfigError;
 use crate::manager::LockManager;
+use crate::report::explain;
 use advice::Advice;
 use args::{Arguments, Command, StorageArguments};
 
@@ -58,6 +58,9 @@ const NO_STORAGE: &str = "none:// has no backend, because `within` keeps its loc
 /// What a command for marks says on `none://`.
 const NO_MARKS: &str = "none:// has no backend, so it has no marks or results; to see \
     a claim or a result of `within`, use lockctl show KEY --database URL";
+
+const NO_CLAIMS: &str = "--interrupted only lists the backend's marks, so it can't be used with \
+    --database; to see a claim, use lockctl show KEY --database URL";
 
 /// The program's output.
 pub struct Screen<'a> {
@@ -122,13 +125,13 @@ impl From<io::Error> for Stop {
 
 impl From<ConfigError> for Stop {
     fn from(error: ConfigError) -> Self {
-        Self::Failed(error.to_string(), USAGE_ERROR)
+        Self::Failed(explain(&error), USAGE_ERROR)
     }
 }
 
 impl From<crate::error::BackendError> for Stop {
     fn from(error: crate::error::BackendError) -> Self {
-        Self::Failed(error.to_string(), NO_REPLY)
+        Self::Failed(explain(&error), NO_REPLY)
     }
 }
 
@@ -136,7 +139,7 @@ impl From<crate::error::LockError> for Stop {
     fn from(error: crate::error::LockError) -> Self {
         let misused = matches!(error, crate::error::LockError::InvalidKey { .. });
         Self::Failed(
-            error.to_string(),
+            explain(&error),
             if misused { USAGE_ERROR } else { NO_REPLY },
         )
     }
@@ -217,15 +220,20 @@ fn act(line: Arguments, screen: &mut Screen<'_>) -> Outcome {
         if let Command::Sweep { database } = &line.command {
             return sweep::sweep(database.url(), screen).await;
         }
+        names::require(&line.storage).await?;
         let locks = manager(&line.storage)?;
         if !locks.has_storage() && line.command.is_about_marks() {
             return Err(Stop::Failed(NO_MARKS.to_owned(), USAGE_ERROR));
         }
-        let database = line.command.database(locks.has_storage());
+        let database = line.command.database().map(str::to_owned);
         if !locks.has_storage() && database.is_none() {
             return Err(Stop::Failed(NO_STORAGE.to_owned(), USAGE_ERROR));
         }
         let database = database.as_deref();
+        // LOCK_DATABASE_URL is meant for other commands, while the option asks for claims.
+        if line.command.is_about_marks() && !advice::database(database).is_empty() {
+            return Err(Stop::Failed(NO_CLAIMS.to_owned(), USAGE_ERROR));
+        }
         screen.advice = Advice::new(&line.storage, locks.system());
         match line.command {
             Command::Ls {
