@@ -127,7 +127,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
     let start = Start::from_args()?;
     let locks = examples::locks()?;
     // When a client disconnects, a waiting handler leaves the queue, and a started one finishes.
-    let layer = RunToEnd::new(locks.clone()).for_every_lock();
+    let layer = RunToEnd::new(locks.clone());
 
     let bank = Bank::idempotent(examples::charge_time());
     let server = HttpServer::new(move || App::new().configure(app(bank.clone())).wrap(layer.clone()))

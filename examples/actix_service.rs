@@ -53,7 +53,7 @@ async fn main() -> std::io::Result<()> {
     let address = std::env::var("ADDRESS").unwrap_or("127.0.0.1:3000".into());
 
     let locks = LockManager::from_env().map_err(std::io::Error::other)?;
-    let layer = RunToEnd::new(locks.clone()).for_every_lock();
+    let layer = RunToEnd::new(locks.clone());
     let http = HttpServer::new(move || App::new().configure(routes).wrap(layer.clone()));
     // Without this setting, a waiting request still runs after its client has disconnected.
     let http = http.h1_allow_half_closed(false).bind(address)?;

@@ -51,7 +51,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let app = Router::new().route("/boletos/{id}/pay", post(pay));
 
     let locks = LockManager::from_env()?;
-    let app = app.layer(RunToEnd::new(locks.clone()).for_every_lock());
+    let app = app.layer(RunToEnd::new(locks.clone()));
     let server = |stop| axum::serve(listener, app).with_graceful_shutdown(stop);
     let budget = Duration::from_secs(20);
     locks.serve(shutdown_signal(), budget, server).await?;

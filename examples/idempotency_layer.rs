@@ -5,7 +5,7 @@
 //! curl -i localhost:3000/payments -H 'Authorization: Bearer anna' -H 'Idempotency-Key: 8e03' --json '{"cents": 990}'
 //! ```
 //!
-//! The second such request gets the first one's receipt. With `LOCK_URL=redis://…`, that holds across all copies of this program.
+//! The second such request gets the first one's receipt. With `LOCK_URL='redis://…?app=examples&env=dev'`, that holds across all copies of this program.
 
 #![expect(clippy::print_stdout, reason = "it is what the example shows")]
 

@@ -48,7 +48,7 @@ async fn insert(db: &PgPool, user: i64, key: &str, cents: u32) -> actix_web::Res
         sqlx::query_scalar("INSERT INTO orders (buyer, cents) VALUES ($1, $2) RETURNING id");
     let id = insert.bind(user).bind(i64::from(cents)).fetch_one(tx).await;
     id.map_err(|error| {
-        eprintln!("{error}");
+        eprintln!("{error:#}");
         ErrorInternalServerError("the order wasn't stored")
     })
 }
@@ -68,7 +68,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
         .environment("example")
         .build()?;
 
-    let layer = RunToEnd::new(locks.clone()).for_every_lock();
+    let layer = RunToEnd::new(locks.clone());
     // Wrap your other middleware before `RunToEnd`, and only timeouts after it: a handler whose client has left loses the task-local
     // values of the layers there.
     let app = move || {

@@ -25,7 +25,7 @@ async fn main() -> Result<(), bank::BankError> {
 
     tokio::spawn(reconcile::run_job(locks.clone(), bank.clone()));
 
-    let layer = RunToEnd::new(locks.clone()).for_every_lock();
+    let layer = RunToEnd::new(locks.clone());
     let app = move || {
         let app = App::new().app_data(Data::new(bank.clone()));
         app.configure(routes::routes).wrap(layer.clone())

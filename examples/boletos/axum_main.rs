@@ -24,7 +24,7 @@ async fn main() -> Result<(), bank::BankError> {
 
     tokio::spawn(reconcile::run_job(locks.clone(), bank.clone()));
 
-    let layer = RunToEnd::new(locks.clone()).for_every_lock();
+    let layer = RunToEnd::new(locks.clone());
     let app = routes::routes(bank).layer(layer);
     let listener = tokio::net::TcpListener::bind(address).await?;
     let server = |stop| axum::serve(listener, app).with_graceful_shutdown(stop);

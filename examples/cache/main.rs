@@ -108,7 +108,7 @@ async fn show_stale(
 
 async fn delete(cache: &Storage, key: &str) {
     if let Err(error) = cache.delete(key).await {
-        eprintln!("deleting {key}: {error}");
+        eprintln!("deleting {key}: {error:#}");
     }
 }
 

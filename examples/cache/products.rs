@@ -59,7 +59,7 @@ async fn fill(state: AppState, id: u64) -> Outcome {
         ttl = Duration::from_secs(1);
     }
     if let Err(error) = timeout(CACHE_TIMEOUT, state.store(id, &outcome, ttl)).await {
-        eprintln!("caching product {id}: {error}");
+        eprintln!("caching product {id}: {error:#}");
     }
     outcome
 }

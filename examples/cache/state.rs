@@ -47,7 +47,7 @@ impl AppState {
 
     pub(crate) async fn store(&self, id: u64, outcome: &Outcome, ttl: Duration) {
         if let Err(error) = self.write(id, outcome, ttl).await {
-            eprintln!("caching product {id}: {error}");
+            eprintln!("caching product {id}: {error:#}");
         }
     }
 

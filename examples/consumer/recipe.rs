@@ -13,7 +13,7 @@ use crate::{Failure, handle};
 pub(crate) async fn consume(locks: LockManager) -> Result<(), Failure> {
     while !locks.is_shutting_down() {
         if let Err(error) = read_queue(&locks).await {
-            eprintln!("the broker failed: {error}");
+            eprintln!("the broker failed: {error:#}");
             sleep(Duration::from_secs(1)).await;
         }
     }
@@ -40,7 +40,7 @@ async fn settle(locks: LockManager, message: Message) -> Result<(), Failure> {
             let Err(error) = outcome.unwrap_or_else(|_| Err("it panicked".into())) else {
                 return timeout(Duration::from_secs(3), message.acknowledge()).await?;
             };
-            eprintln!("message {} failed: {error}", message.id);
+            eprintln!("message {} failed: {error:#}", message.id);
             if !is_outage(&error) {
                 return timeout(Duration::from_secs(3), message.reject()).await?;
             }

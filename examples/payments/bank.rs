@@ -142,7 +142,7 @@ impl IntoResponse for BankError {
             Self::Lock(error) => error.into_response(),
             Self::Refused(reason) => (StatusCode::UNPROCESSABLE_ENTITY, reason).into_response(),
             Self::Sql(error) => {
-                eprintln!("{error}");
+                eprintln!("{error:#}");
                 StatusCode::INTERNAL_SERVER_ERROR.into_response()
             }
         }

@@ -50,7 +50,7 @@ async fn serve(
 
     // `RunToEnd` lets a payment end even if its client leaves. The payment then loses the task-local values of outer layers, so add all
     // layers but timeouts before it.
-    let app = bank::routes(db.clone()).layer(RunToEnd::new(locks.clone()).for_every_lock());
+    let app = bank::routes(db.clone()).layer(RunToEnd::new(locks.clone()));
     let server = |stop| axum::serve(listener, app).with_graceful_shutdown(stop);
     locks.serve(signal, BUDGET, server).await?;
     // A handler that has outlasted the budget may never return its connection.
@@ -83,7 +83,7 @@ async fn main() -> ExitCode {
     match run().await {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
-            eprintln!("{error}");
+            eprintln!("{error:#}");
             ExitCode::FAILURE
         }
     }

@@ -18,7 +18,7 @@ pub fn routes(locks: LockManager, db: PgPool, bank: Bank) -> Router {
         .route("/webhook", post(handle_event))
         .with_state((db, bank))
         // Without this layer, a disconnect could leave a row `sent` that the bank never got.
-        .layer(RunToEnd::new(locks).for_every_lock())
+        .layer(RunToEnd::new(locks))
 }
 
 /// In a real service, `account` comes from your authentication.

@@ -31,7 +31,8 @@ fn doctor_finds_what_an_operator_should_check() {
     let output = lockctl(&server.url(), &["doctor"]);
     assert_eq!(output.code, PROBLEM);
     assert!(
-        output.out.contains("1 keys have no TTL, such as lib_lock:"),
+        output.out.contains("1 keys have no TTL, such as lib_lock:")
+            && output.out.contains("give each a TTL"),
         "{}",
         output.out
     );

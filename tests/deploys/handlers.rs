@@ -30,7 +30,7 @@ async fn request<T: Send + 'static>(
     let handler = Arc::new(Mutex::new(Some(handler)));
     let mut app = axum::Router::new()
         .fallback(move || handler.lock().unwrap().take().unwrap())
-        .layer(RunToEnd::new(locks.clone()).for_every_lock());
+        .layer(RunToEnd::new(locks.clone()));
     app.call(axum::http::Request::new(String::new()))
         .await
         .unwrap();

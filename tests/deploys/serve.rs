@@ -217,7 +217,7 @@ async fn beside_axum_a_spawned_actix_web_finishes_its_handlers() -> io::Result<(
     let locks = LockManager::memory();
     let (sender, steps) = std::sync::mpsc::channel();
     let own = locks.clone();
-    let layer = RunToEnd::new(locks.clone()).for_every_lock();
+    let layer = RunToEnd::new(locks.clone());
     let transfer = move || {
         let locks = own.clone();
         let sender = sender.clone();

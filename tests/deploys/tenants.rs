@@ -153,7 +153,7 @@ async fn a_quota_in_the_key_can_change_while_calls_run_and_admits_the_sum() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_tenant_whose_id_is_a_period_is_only_billed_if_the_job_has_its_own_prefix() {
+async fn a_tenant_whose_id_is_a_period_gets_an_error_unless_the_job_has_its_own_prefix() {
     #[distributed_lock(
         key = "billing:<tenant>",
         once = "24h",
@@ -172,7 +172,11 @@ async fn a_tenant_whose_id_is_a_period_is_only_billed_if_the_job_has_its_own_pre
         tokio::spawn(job.run(move |run| ready(sender.send(run.period()))));
         let tenant = periods.recv().await.unwrap();
         let mut charges = 0;
-        locks.scope(bill(tenant, &mut charges)).await.unwrap();
-        assert_eq!(charges, expected, "{job_key}");
+        let outcome = locks.scope(bill(tenant, &mut charges)).await;
+        assert_eq!(
+            (charges, outcome.is_ok()),
+            (expected, expected == 1),
+            "{job_key}"
+        );
     }
 }

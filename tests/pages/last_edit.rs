@@ -17,7 +17,7 @@ async fn edit(state: AppState, id: u64, text: String) -> Result<(), Failure> {
     // A disconnect drops a handler, even while its edit commits, but not a task.
     let task = tokio::spawn(state.locks.clone().scope(async move {
         state.save_edit(id, text).await?;
-        let log = move |error| eprintln!("reindexing {id}: {error}");
+        let log = move |error| eprintln!("reindexing {id}: {error:#}");
         let rebuild = state.locks.scope(reindex(state.clone(), id));
         tokio::spawn(async move { rebuild.await.map_err(log) });
         Ok(())

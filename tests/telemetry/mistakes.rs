@@ -232,7 +232,7 @@ fn a_missing_manager_goes_to_stderr_once_whatever_the_logger() {
         ("filtered", [0, 1]),
         ("log", [2, 1]),
     ] {
-        let advice = "RunToEnd::new(locks.clone()).for_every_lock()";
+        let advice = "RunToEnd::new(locks.clone())";
         let counts = run_first_try(logger, "missing").map(|text| text.matches(advice).count());
         assert_eq!(counts, expected, "{logger}");
     }

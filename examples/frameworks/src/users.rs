@@ -14,7 +14,7 @@ pub async fn sign_up(name: String) -> Result<(), Error> {
 }
 
 pub fn to_http(error: Error) -> (u16, String) {
-    tracing::warn!(%error, "the request failed");
+    tracing::warn!("the request failed: {error:#}");
     match error.downcast_ref::<LockError>().map(LockProblem::from) {
         Some(problem) => (problem.status(), problem.to_string()),
         None => (500, "Internal server error".into()),

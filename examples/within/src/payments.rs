@@ -30,7 +30,7 @@ async fn handle(State(db): State<PgPool>, Path(user): Path<i64>, key: Idempotenc
 }
 
 fn failed(error: sqlx::Error) -> StatusCode {
-    eprintln!("{error}");
+    eprintln!("{error:#}");
     StatusCode::INTERNAL_SERVER_ERROR
 }
 

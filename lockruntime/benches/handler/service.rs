@@ -113,7 +113,7 @@ pub(crate) async fn run() -> Result<(), Failure> {
         .route(&path(Variant::Attribute), post(pay_locked))
         .route(&path(Variant::Once), post(pay_once))
         // The routes below don't pay for our layer.
-        .layer(RunToEnd::new(locks.clone()).for_every_lock())
+        .layer(RunToEnd::new(locks.clone()))
         .route(&path(Variant::Unlocked), post(pay_unlocked))
         .route(&path(Variant::Polls1Ms), post(pay_polling::<1>))
         .route(&path(Variant::Polls50Ms), post(pay_polling::<50>))

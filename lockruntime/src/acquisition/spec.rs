@@ -171,6 +171,7 @@ impl CallSpec {
             key: self.key.clone(),
             mode: self.mode,
             held,
+            requested: self.sharing,
             in_transaction: false,
         }
     }

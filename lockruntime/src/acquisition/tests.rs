@@ -1514,7 +1514,7 @@ fn a_lease_shorter_than_the_round_trip_does_not_queue_forever() {
         assert_eq!(bench.step(Input::NotQueued, sent), Some(Request::Acquire));
         bench.reply(queued(turn), sent, sent + 300);
     }
-    let error = bench.refusal(6_000).to_string();
+    let error = format!("{:#}", bench.refusal(6_000));
     assert!(
         error.contains("100 ms") && error.contains("300 ms"),
         "{error}"

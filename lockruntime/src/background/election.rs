@@ -63,7 +63,7 @@ impl Election {
         let mut is_outage_logged = false;
         while !stop.is_requested() {
             match self.serve_term(&stop, &mut duty).await {
-                Err(error) if is_bad_setting(&error) => return Err(error.to_string()),
+                Err(error) if is_bad_setting(&error) => return Err(format!("{error:#}")),
                 Err(error) if !stop.is_requested() => {
                     if !is_outage_logged {
                         let error = report_unreached(&self.locks, error);

@@ -1,8 +1,8 @@
 //! A job that runs once in each period, across all instances.
 //!
 //! Each attempt takes two locks without waiting. `KEY:PERIOD` has `once`, and remembers that the
-//! period is finished. `KEY` keeps two periods from overlapping. Earlier releases taught the same
-//! keys as two attributes, so those instances can run beside this loop.
+//! period is finished. `KEY` keeps two periods from overlapping. Finished periods are stored, so
+//! these keys must never change.
 
 use std::collections::BTreeMap;
 use std::fmt::Display;
@@ -209,7 +209,7 @@ impl JobRequest {
                 match outcome {
                     Outcome::Failed(_) => schedule.back_off(period, read_unix_time(), clock::now()),
                     Outcome::NotLocked(error) if is_bad_setting(&error) => {
-                        return Err(error.to_string());
+                        return Err(format!("{error:#}"));
                     }
                     Outcome::Finished
                     | Outcome::Taken
@@ -420,7 +420,7 @@ fn describe_cancellation(error: &LockError) -> String {
              `limit`"
         );
     }
-    error.to_string()
+    format!("{error:#}")
 }
 
 fn read_unix_time() -> Duration {

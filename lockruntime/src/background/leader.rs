@@ -234,7 +234,7 @@ impl LeaderRequest {
             return Err(Role::Leader.refuse(key, reason));
         }
         if let Err(error) = self.election.request().validate() {
-            return Err(Role::Leader.refuse(key, &error.to_string()));
+            return Err(Role::Leader.refuse(key, &format!("{error:#}")));
         }
         let (terms, latest) = watch::channel(None);
         let owner = Owner::default();

@@ -73,8 +73,8 @@ impl Schedule {
         limit.saturating_add(grace)
     }
 
-    /// The number of the period at this Unix time. Earlier releases taught this formula, with its
-    /// whole milliseconds, and their instances must find the same keys.
+    /// The number of the period at this Unix time. It is part of stored keys, so this formula, with
+    /// its whole milliseconds, must never change.
     pub(super) fn period_at(&self, unix_time: Duration) -> u64 {
         let number = unix_time.saturating_sub(self.offset).as_millis() / self.period.as_millis();
         u64::try_from(number).unwrap_or(u64::MAX)
@@ -130,6 +130,15 @@ mod tests {
     const MINUTE: Duration = Duration::from_secs(60);
     const HOUR: Duration = Duration::from_secs(60 * 60);
     const DAY: Duration = Duration::from_secs(24 * 60 * 60);
+
+    #[test]
+    fn a_period_is_numbered_in_whole_milliseconds_since_1970() {
+        let schedule = Schedule::new(Duration::from_micros(1_500_900), Duration::ZERO, None);
+        let period = schedule
+            .unwrap()
+            .period_at(Duration::from_secs(1_800_000_000));
+        assert_eq!(period, 1_200_000_000);
+    }
 
     #[test]
     fn a_daily_period_with_an_offset_of_three_hours_starts_at_three() {

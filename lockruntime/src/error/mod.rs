@@ -133,7 +133,7 @@ pub enum LockError {
     /// reader. No request was sent.
     ///
     /// This is also returned if you nest one `transaction` call in another, whatever their keys.
-    #[error("lock {key:?} {}", outer_call(*.held, *.in_transaction))]
+    #[error("lock {key:?} {}", outer_call(*.held, *.requested, *.in_transaction))]
     #[non_exhaustive]
     SelfDeadlock {
         /// The key that is held.
@@ -142,6 +142,8 @@ pub enum LockError {
         mode: Mode,
         /// How the outer call holds the key. A reader can't become a writer.
         held: Sharing,
+        /// How this call wants to hold the key.
+        requested: Sharing,
         /// Whether both this call and an enclosing call have `transaction`.
         in_transaction: bool,
     },
@@ -670,12 +672,12 @@ fn no_result(reason: &str, claimed: bool) -> String {
 }
 
 /// The end of the message of [`LockError::SelfDeadlock`].
-fn outer_call(held: Sharing, in_transaction: bool) -> &'static str {
+fn outer_call(held: Sharing, requested: Sharing, in_transaction: bool) -> &'static str {
     if in_transaction {
         "can't open a transaction inside another one, because it could deadlock on the outer \
          transaction's connection or rows; pass `tx` down, and give the inner function `within = \
          tx` instead of `transaction` and `pool`"
-    } else if held == Sharing::Read {
+    } else if held == Sharing::Read && requested != Sharing::Read {
         "is held for reading by an outer call, and can't be upgraded to a write lock; use access \
          = \"write\" in the outer call, or release the lock first"
     } else {

@@ -482,7 +482,7 @@ mod tests {
         locks.run_to_end(async {}).await;
         assert!(locks.watchdog().is_unstarted());
         let error = locks.lock("boleto:42").acquire().await.unwrap_err();
-        assert!(error.to_string().contains("has no backend"), "{error}");
+        assert!(format!("{error:#}").contains("has no backend"), "{error}");
         assert!(!locks.watchdog().is_unstarted());
     }
 

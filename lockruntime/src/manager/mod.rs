@@ -49,7 +49,7 @@ pub use within_request::{Claim, Claimed};
 
 use crate::backend::Capabilities;
 use crate::blocking::block_on;
-use crate::call::run_to_end::{self, Protects, RunsToEnd};
+use crate::call::run_to_end::{self, RunsToEnd};
 use crate::call::several;
 #[cfg(doc)]
 use crate::error::LockError;
@@ -261,7 +261,7 @@ impl LockManager {
     /// Returns the manager that an annotated function would use here, or `None` if there is none.
     ///
     /// That is the task's manager, which comes from the innermost [`scope`](Self::scope), job,
-    /// leader, `RunToEnd` or `WithManager`, or else the process's [default](Self::install). A
+    /// leader or `RunToEnd`, or else the process's [default](Self::install). A
     /// `manager` argument only applies to its own attribute, not to the calls inside its function.
     ///
     /// Treat `None` as an error, because a new manager may not share your other functions' locks.
@@ -316,10 +316,10 @@ impl LockManager {
         current::scope(self.clone(), future)
     }
 
-    /// Like [`scope`](Self::scope), but lets a started function with `once` finish even if you drop
+    /// Like [`scope`](Self::scope), but lets `future` finish once it has a lock, even if you drop
     /// the returned future. The `web::RunToEnd` layer does the same for HTTP handlers.
     ///
-    /// If you drop the returned future before such a function has started, `future` is dropped, and
+    /// If you drop the returned future before it has acquired a lock, `future` is dropped, and
     /// its calls leave their queues. If you drop it later, all of `future` keeps running in a new
     /// task, or in a new thread outside tokio, and its output is discarded. It keeps this manager
     /// and its tracing span, but loses other task-local values. A
@@ -359,7 +359,7 @@ impl LockManager {
         future: F,
     ) -> impl Future<Output = F::Output> + Send + use<F> {
         let future = crate::telemetry::in_current_span(self.scope(future));
-        RunsToEnd::new(future, self.watchdog(), Protects::Once, run_to_end::spawn)
+        RunsToEnd::new(future, self.watchdog(), run_to_end::spawn)
     }
 
     /// Creates a request to lock `key` without the attribute, for example to get a guard.

@@ -49,7 +49,7 @@ impl LockManager {
     ///
     /// # async fn run(routes: axum::Router) -> Result<(), Box<dyn std::error::Error>> {
     /// let locks = lockruntime::LockManager::from_env()?;
-    /// let app = routes.layer(RunToEnd::new(locks.clone()).for_every_lock());
+    /// let app = routes.layer(RunToEnd::new(locks.clone()));
     /// let listener = tokio::net::TcpListener::bind("127.0.0.1:3000").await?;
     /// // This must be below your supervisor's limit, which is 10 s by default in Docker.
     /// let budget = std::time::Duration::from_secs(20);

@@ -125,8 +125,9 @@ pub(super) fn background(key: &str, event: &BackgroundEvent<'_>) {
             log_line!(warn, %key, error = %format_args!("{error:#}"), "background work can't get its lock, and keeps trying");
         }
         BackgroundEvent::KeyShared => {
-            log_line!(warn, %key, "this key is used by two schedules, or by a job and a leader, so \
-                some of their work won't run; give each its own key");
+            log_line!(warn, %key, "job skips this period, because a function with `once` has stored \
+                its result under the period's key; unless you have just switched from the \
+                attribute, give the job its own prefix, such as `job:`");
         }
         BackgroundEvent::JobScheduled(_)
         | BackgroundEvent::PeriodFinished(_)

@@ -92,6 +92,7 @@ pub(super) fn check_outside(key: &LockKey, mode: Mode) -> Result<(), LockError> 
         key: key.clone(),
         mode,
         held: Sharing::Alone,
+        requested: Sharing::Alone,
         in_transaction: true,
     })
 }

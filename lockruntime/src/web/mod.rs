@@ -46,7 +46,7 @@
 //! | `lock-lost` | `Lost` |
 //! | `lock-hold-cap-reached` | `HoldCapReached` |
 //! | `lock-rolled-back` | an error with `is_rolled_back` |
-//! | `lock-not-released` | any other error of the backend after the work: from `release`, or from storing the outcome of `within` or `resolve` |
+//! | `lock-not-released` | any other error of the backend after the work: from storing the outcome of `within` or `resolve` |
 //! | `lock-commit-unknown` | `CommitUnknown` |
 //! | `lock-invalid-key` | `InvalidKey`, unless your code has misused the call |
 //! | `lock-other-request` | `OtherRequest` |

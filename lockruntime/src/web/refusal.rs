@@ -317,7 +317,7 @@ pub(super) mod tests {
             WaitTimedOut { key: key(), mode, waited: second, rank: Some(7), inner } => 503,
             Lost { key: key(), mode, reason: LossReason::Taken } => 503,
             HoldCapReached { key: key(), mode, cap: second } => 504,
-            SelfDeadlock { key: key(), mode, held: alone, in_transaction: false } => 500,
+            SelfDeadlock { key: key(), mode, held: alone, requested: alone, in_transaction: false } => 500,
             PermitsDiffer { key: key(), mode, requested: alone, present: Sharing::Read } => 500,
             InvalidPermits { key: key(), mode } => 500,
             InvalidKey { template: text(), mode, reason: text(), misused: false } => 422,

@@ -7,7 +7,7 @@ use futures_util::FutureExt;
 use tokio::runtime::Handle;
 
 use super::moved::{Movable, explained};
-use crate::call::run_to_end::{Protects, RunsToEnd};
+use crate::call::run_to_end::RunsToEnd;
 use crate::manager::{self, LockManager};
 use crate::telemetry::in_current_span;
 
@@ -133,15 +133,13 @@ mod axum {
             let in_flight = drain.stops_server_last().then(|| drain.track());
             let handler = manager::scoped(&self.locks, || self.inner.call(request));
             let handler = handler.inspect(move |_| drop(in_flight));
-            let request = RunsToEnd::new(
-                in_current_span(handler),
-                self.locks.watchdog(),
-                Protects::Once,
-                |running| match Handle::try_current() {
-                    Ok(runtime) => drop(runtime.spawn(explained(running.rest()))),
-                    Err(_) => crate::call::run_to_end::spawn(running),
-                },
-            );
+            let request =
+                RunsToEnd::new(in_current_span(handler), self.locks.watchdog(), |running| {
+                    match Handle::try_current() {
+                        Ok(runtime) => drop(runtime.spawn(explained(running.rest()))),
+                        Err(_) => crate::call::run_to_end::spawn(running),
+                    }
+                });
             Box::pin(Movable::new(request, |request| {
                 drop(Handle::current().spawn(explained(request)));
             }))
@@ -183,17 +181,13 @@ mod actix {
             let in_flight = self.locks.watchdog().drain().track();
             let handler = manager::scoped(&self.locks, || self.inner.call(request));
             let handler = handler.inspect(move |_| drop(in_flight));
-            let request = RunsToEnd::new(
-                in_current_span(handler),
-                self.locks.watchdog(),
-                Protects::Once,
-                |running| {
+            let request =
+                RunsToEnd::new(in_current_span(handler), self.locks.watchdog(), |running| {
                     // without a runtime, the worker has ended
                     if Handle::try_current().is_ok() {
                         drop(actix_web::rt::spawn(explained(running.rest())));
                     }
-                },
-            );
+                });
             Box::pin(Movable::new(request, |request| {
                 drop(actix_web::rt::spawn(explained(request)));
             }))

@@ -94,7 +94,7 @@ fn age_results(redis: &RedisServer) -> Vec<(String, Duration)> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_move_to_postgres_keeps_the_layers_responses_fingerprints_and_expiries() {
-    let redis = RedisServer::start();
+    let redis = RedisServer::start_durable();
     let server = PostgresServer::start(&[]);
     let old_url = redis.url();
     let new_url = postgres::url(&server.address(), postgres::DATABASE);

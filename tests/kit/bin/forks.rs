@@ -118,7 +118,7 @@ fn inherited(url: &str) -> bool {
         assert_eq!(guard.remaining(), Duration::ZERO);
         assert_eq!(at_once("lost", guard.lost()), LossReason::WatchdogEnded);
         let check_error = |what: &str, error: LockError| {
-            let text = error.to_string();
+            let text = format!("{error:#}");
             assert!(
                 text.contains("build a manager in each process, after the fork"),
                 "{what}: {text}"

@@ -13,9 +13,9 @@ fn main() -> Result<ExitCode, lockruntime::ConfigError> {
     locks.blocking_shutdown(seconds(30));
     let (code, error) = match outcome {
         Ok(Ok(())) => return Ok(ExitCode::SUCCESS),
-        Ok(Err(error)) => (1, error.to_string()),
-        Err(error) if error.is_busy() => (75, error.to_string()), // try again later
-        Err(error) => (1, error.to_string()),
+        Ok(Err(error)) => (1, format!("{error:#}")),
+        Err(error) if error.is_busy() => (75, format!("{error:#}")), // try again later
+        Err(error) => (1, format!("{error:#}")),
     };
     eprintln!("{error}");
     Ok(ExitCode::from(code))

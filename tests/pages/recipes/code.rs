@@ -46,7 +46,7 @@ async fn rotate(state: AppState, account: u64) -> Result<Tokens, Failure> {
     let new = state.exchange(&old.refresh).await?;
     // This is the only copy of the new tokens, so keep trying until `max_hold`.
     while let Err(error) = state.replace(account, old.version, &new).await {
-        eprintln!("saving the tokens of account {account}: {error}");
+        eprintln!("saving the tokens of account {account}: {error:#}");
         sleep(Duration::from_millis(500)).await;
     }
     state.tokens(account).await

@@ -100,7 +100,7 @@ async fn each_recipe_answers_a_busy_lock_with_a_409_that_is_not_stored() {
 
 #[tokio::test]
 async fn each_recipe_answers_an_outage_with_a_503_without_the_address() {
-    let mut redis = RedisServer::start();
+    let mut redis = RedisServer::start_durable();
     redis.kill();
     for address in serve_recipes(&redis.manager()).await {
         for recipe in RECIPES {
@@ -129,7 +129,7 @@ async fn start(program: &str, redis: &RedisServer) -> (Child, SocketAddr) {
 
 #[tokio::test]
 async fn the_two_examples_take_turns() {
-    let redis = RedisServer::start();
+    let redis = RedisServer::start_durable();
     let (_axum, first) = start(env!("CARGO_BIN_EXE_axum_service"), &redis).await;
     let (_actix, second) = start(env!("CARGO_BIN_EXE_actix_service"), &redis).await;
     let started = Instant::now();

@@ -189,7 +189,7 @@ async fn a_server_that_is_not_trusted_is_refused() {
         ("sslcert=/a.pem", "both sslcert and sslkey"),
     ] {
         let error = LockManager::from_url(&at("anyhow", "localhost", parameters)).unwrap_err();
-        assert!(error.to_string().contains(words), "{error}");
+        assert!(format!("{error:#}").contains(words), "{error}");
     }
 }
 
@@ -355,7 +355,7 @@ async fn a_certificate_that_psql_takes_encrypts_or_is_refused_with_its_cure() {
         ),
     ] {
         let error = LockManager::from_url(&url).unwrap_err();
-        assert!(error.to_string().contains(words), "{error}");
+        assert!(format!("{error:#}").contains(words), "{error}");
     }
 }
 

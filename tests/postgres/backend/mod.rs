@@ -92,13 +92,15 @@ async fn refusal(builder: LockManagerBuilder) -> (BackendErrorKind, String) {
                 .and_then(|cause| cause.downcast_ref::<BackendError>());
             let kind = cause.unwrap_or_else(|| panic!("{error:?}")).kind();
             // on a slow machine, a call or an attempt to connect can end before the server has refused
-            if kind != BackendErrorKind::Timeout && !error.to_string().contains("connect_timeout") {
-                assert!(error.to_string().contains("PostgreSQL at "), "{error}");
+            if kind != BackendErrorKind::Timeout
+                && !format!("{error:#}").contains("connect_timeout")
+            {
+                assert!(format!("{error:#}").contains("PostgreSQL at "), "{error}");
                 assert!(
                     !format!("{error:?} {locks:?}").contains("secret"),
                     "{error:?}"
                 );
-                return (kind, error.to_string());
+                return (kind, format!("{error:#}"));
             }
         }
     };

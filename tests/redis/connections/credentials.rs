@@ -70,7 +70,10 @@ async fn a_held_lock_survives_a_rotation_on_one_redis() {
         scene.builder("&protocol=2", Some(Duration::from_secs(900))),
         manager_builder(&format!("{by_file}&password_file={}", file.display())),
         supplied(
-            LockManager::builder().client(&client),
+            LockManager::builder()
+                .client(&client)
+                .app("app")
+                .environment("prod"),
             &scene.passwords,
             None,
         ),

@@ -227,7 +227,7 @@ async fn a_call_waits_while_the_server_has_no_free_client() {
             .try_acquire()
             .await
             .unwrap_err();
-        let message = refused.to_string();
+        let message = format!("{refused:#}");
         assert!(
             refused.is_retryable() && (over_tls || message.contains("maxclients")),
             "{message}"
@@ -330,7 +330,7 @@ async fn a_lease_too_short_for_the_round_trip_is_an_error() {
     locks.lock(key).run(async {}).await.unwrap();
     let call = locks.lock(key).lease(Duration::from_millis(400)).acquire();
     let error = timing::soon("the call ends", call).await.unwrap_err();
-    assert!(error.to_string().contains("lease of 400 ms"), "{error}");
+    assert!(format!("{error:#}").contains("lease of 400 ms"), "{error}");
     tidy::end(&server, key, timing::timeout(), 0).await;
 }
 
@@ -419,7 +419,7 @@ async fn a_disabled_command_is_named_before_a_lock_is_taken() {
             panic!("{command}: {error:?}")
         };
         assert_eq!(source.kind(), BackendErrorKind::Unsupported, "{error}");
-        assert!(error.to_string().contains(command), "{error}");
+        assert!(format!("{error:#}").contains(command), "{error}");
         let health = locks.health().await.unwrap();
         assert!(
             matches!(&health.findings[..], [Finding::MissingCommands { commands, .. }] if commands == &[command]),

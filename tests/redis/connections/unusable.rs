@@ -177,7 +177,7 @@ async fn a_url_that_does_not_fit_its_server_is_told_what_to_write() {
             "isn't a sentinel",
         ),
     ] {
-        let seen = tests::lockctl::lockctl(&url, &["ls"]);
+        let seen = tests::lockctl::lockctl(&url, &["ls", "--app=a", "--env=b"]);
         assert!(seen.complaints.contains(cure), "{url}: {seen:?}");
     }
 }

@@ -45,7 +45,7 @@ async fn talk(mut socket: WebSocket, user: u64, locks: &LockManager) {
         let reply = match received {
             Ok(Some(Ok(Message::Text(text)))) => match answer(user, &text).await {
                 Ok(text) => Message::text(text),
-                Err(error) => return tracing::warn!(%error, "a message failed"),
+                Err(error) => return tracing::warn!("a message failed: {error:#}"),
             },
             Ok(Some(Ok(_))) => continue,
             Err(_) if !was_pinged => Message::Ping("".into()),
@@ -68,7 +68,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let locks = LockManager::from_env()?;
     let app = axum::Router::new()
         .route("/sessions/{user}", axum::routing::any(connect))
-        .layer(lockruntime::web::RunToEnd::new(locks.clone()).for_every_lock())
+        .layer(lockruntime::web::RunToEnd::new(locks.clone()))
         .with_state(locks.clone());
     let server = |stop| axum::serve(listener, app).with_graceful_shutdown(stop);
     let signal = lockruntime::web::shutdown_signal();

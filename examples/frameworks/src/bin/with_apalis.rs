@@ -56,7 +56,7 @@ async fn work_beside_server(
     println!("listening on {}", listener.local_addr()?);
     let app = axum::Router::new()
         .route("/health", axum::routing::get(async || "ok"))
-        .layer(RunToEnd::new(locks.clone()).for_every_lock());
+        .layer(RunToEnd::new(locks.clone()));
     let server = |stop| axum::serve(listener, app).with_graceful_shutdown(stop);
     // The worker stops before the locks, so its last end is the signal for them and the server.
     let mut outcome = Ok(());
@@ -135,7 +135,7 @@ async fn run_task(task: Value, locks: Data<LockManager>) -> Result<(), Failure> 
     let id = task["id"].clone();
     let outcome = retry_through_outages(task, &locks).await;
     // apalis stores the error with the task, but doesn't log it.
-    outcome.inspect_err(|error| eprintln!("task {id} failed: {error}"))
+    outcome.inspect_err(|error| eprintln!("task {id} failed: {error:#}"))
 }
 
 async fn retry_through_outages(task: Value, locks: &LockManager) -> Result<(), Failure> {
@@ -144,7 +144,7 @@ async fn retry_through_outages(task: Value, locks: &LockManager) -> Result<(), F
     loop {
         // A spawned call can finish even if the worker is dropped.
         match tokio::spawn(locks.scope(handle_in_turn(message.clone()))).await? {
-            Err(error) if is_outage(&error) => eprintln!("task {} waits: {error}", message.id),
+            Err(error) if is_outage(&error) => eprintln!("task {} waits: {error:#}", message.id),
             outcome => return outcome,
         }
         sleep(Duration::from_secs(1)).await;

@@ -19,7 +19,7 @@ async fn main() -> Result<(), users::Error> {
     let app = Router::new().route("/users/:name", post(sign_up));
 
     let locks = lockruntime::LockManager::from_env()?;
-    let app = app.layer(lockruntime::web::RunToEnd::new(locks.clone()).for_every_lock());
+    let app = app.layer(lockruntime::web::RunToEnd::new(locks.clone()));
     // Begin frameworks.md
     let http = axum::Server::from_tcp(listener)?.serve(app.into_make_service());
     let server = |stop| http.with_graceful_shutdown(stop);

@@ -19,7 +19,7 @@ async fn main() -> Result<(), users::Error> {
     let app = Router::new().route("/users/:name", post(sign_up));
 
     let locks = lockruntime::LockManager::from_env()?;
-    let app = app.layer(lockruntime::web::RunToEnd::new(locks.clone()).for_every_lock());
+    let app = app.layer(lockruntime::web::RunToEnd::new(locks.clone()));
     let server = |stop| axum::serve(listener, app).with_graceful_shutdown(stop);
     let signal = lockruntime::web::shutdown_signal();
     let budget = std::time::Duration::from_secs(20);

@@ -46,7 +46,7 @@ async fn main() -> Result<(), Failure> {
     // A WebSocket and a `DataLoader` run in tasks of their own, which the layer doesn't reach.
     locks.install()?;
     // The layer lets a mutation that has its lock finish after its client has disconnected.
-    let app = routes().layer(RunToEnd::new(locks.clone()).for_every_lock());
+    let app = routes().layer(RunToEnd::new(locks.clone()));
     let server = |stop| axum::serve(listener, app).with_graceful_shutdown(stop);
     let budget = Duration::from_secs(20); // your supervisor must wait longer
     Ok(locks.serve(shutdown_signal(), budget, server).await?)
@@ -85,8 +85,8 @@ async fn execute(
     Json(schema.execute(request.data(loader)).await)
 }
 
-/// async-graphql sends each error's `Display` to the client, and that of a `LockError` has the key
-/// and the backend's address. Add this to every schema, where it also covers batches and sockets.
+/// async-graphql sends each error's `Display` to the client, and that of a `LockError` has the key.
+/// Add this to every schema, where it also covers batches and sockets.
 pub struct SafeErrors;
 
 impl ExtensionFactory for SafeErrors {

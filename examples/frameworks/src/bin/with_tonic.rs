@@ -50,7 +50,7 @@ async fn main() -> Result<(), users::Error> {
 
     // Begin frameworks.md
     let locks = lockruntime::LockManager::from_env()?;
-    let layer = lockruntime::web::RunToEnd::new(locks.clone()).for_every_lock();
+    let layer = lockruntime::web::RunToEnd::new(locks.clone());
     let router = Server::builder().layer(layer).add_service(service);
     let server = |stop| router.serve_with_incoming_shutdown(incoming, stop);
     let signal = lockruntime::web::shutdown_signal();

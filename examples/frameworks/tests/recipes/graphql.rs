@@ -30,7 +30,7 @@ async fn mutate(locks: &TestLocks, routes: Router, fields: &str) -> Value {
         .header("content-type", "application/json")
         .header("idempotency-key", "k")
         .body(Body::from(body.to_string()));
-    let mut app = routes.layer(RunToEnd::new(locks.manager().clone()).for_every_lock());
+    let mut app = routes.layer(RunToEnd::new(locks.manager().clone()));
     let response = app.call(request.unwrap()).await.unwrap();
     assert_eq!(response.status(), 200);
     serde_json::from_slice(&to_bytes(response.into_body(), 1 << 16).await.unwrap()).unwrap()

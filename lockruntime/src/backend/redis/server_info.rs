@@ -44,8 +44,9 @@ pub(super) async fn collect(connection: &Connection, listing: &Listing) -> Serve
         Ok(Some((count, first))) => (
             Warning,
             format!(
-                "{count} keys have no TTL, such as {first}; locks always set one, so find out what \
-                 wrote these keys, and then delete them manually"
+                "{count} keys have no TTL, such as {first}; locks always set one, but some \
+                 migration tools drop it. Don't delete them, but give each a TTL with EXPIRE: a \
+                 name that ends in :d or :m stops retries, so it needs the TTL of `once`"
             ),
         ),
         Err(_) => (

@@ -339,6 +339,10 @@ pub async fn a_nested_call_gets_no_more_access_than_its_outer_call(scene: Scene)
         assert_eq!(*held, Sharing::Read);
         assert!(error.to_string().contains("access = \"write\""), "{error}");
     }
+    // A nested guard can't share the lock, but it asks for no upgrade.
+    let guard = async { request().read().acquire().await.unwrap_err() };
+    let advice = request().read().run(guard).await.unwrap().to_string();
+    assert!(advice.contains("LockRequest::run"), "{advice}");
 
     let nested = async {
         request().permits(2).run(async {}).await.unwrap();

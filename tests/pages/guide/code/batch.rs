@@ -19,7 +19,7 @@ pub(super) async fn pay_all(run: &JobRun, due: &[u64]) -> Result<(), Failure> {
             .map(|id| std::panic::AssertUnwindSafe(pay_out(*id)).catch_unwind());
         for (id, paid) in batch.iter().zip(join_all(payouts).await) {
             if let Err(error) = paid.unwrap_or_else(|_| Err("it panicked".into())) {
-                eprintln!("payout {id} failed: {error}");
+                eprintln!("payout {id} failed: {error:#}");
                 outcome = Err(error);
             }
         }

@@ -9,7 +9,7 @@ use crate::steps::seconds;
 #[actix_web::main]
 pub(crate) async fn run(routes: fn(&mut ServiceConfig, &LockManager)) -> Outcome {
     let locks = lockruntime::LockManager::from_env()?;
-    let layer = lockruntime::web::RunToEnd::new(locks.clone()).for_every_lock();
+    let layer = lockruntime::web::RunToEnd::new(locks.clone());
     let data = actix_web::web::Data::new(locks.clone());
     let app = move || {
         let routes = |config: &mut ServiceConfig| routes(config, &data);

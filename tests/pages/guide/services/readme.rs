@@ -17,7 +17,7 @@ pub(crate) async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let app = axum::Router::new()
         .route("/boletos/{id}/pay", axum::routing::post(pay))
         // Once a handler has its lock, it finishes even if its client disconnects.
-        .layer(lockruntime::web::RunToEnd::new(locks.clone()).for_every_lock());
+        .layer(lockruntime::web::RunToEnd::new(locks.clone()));
     let address = std::env::var("ADDRESS").unwrap_or("127.0.0.1:3000".into());
     let listener = tokio::net::TcpListener::bind(address).await?;
     let signal = lockruntime::web::shutdown_signal(); // SIGTERM or Ctrl-C

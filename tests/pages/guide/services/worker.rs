@@ -109,7 +109,7 @@ use futures_util::FutureExt;
 pub(crate) async fn consume(locks: LockManager) -> Result<(), Failure> {
     while !locks.is_shutting_down() {
         if let Err(error) = read_queue(&locks).await {
-            eprintln!("the broker failed: {error}");
+            eprintln!("the broker failed: {error:#}");
             sleep(seconds(1)).await;
         }
     }
@@ -136,7 +136,7 @@ async fn settle(locks: LockManager, message: Message) -> Result<(), Failure> {
             let Err(error) = outcome.unwrap_or_else(|_| Err("it panicked".into())) else {
                 return timeout(seconds(3), message.acknowledge()).await?;
             };
-            eprintln!("message {} failed: {error}", message.id);
+            eprintln!("message {} failed: {error:#}", message.id);
             if !is_outage(&error) {
                 return timeout(seconds(3), message.reject()).await?;
             }

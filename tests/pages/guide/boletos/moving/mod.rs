@@ -73,9 +73,7 @@ pub(crate) async fn main() -> Result<(), BankError> {
 
     let bank = Bank::new(std::env::var("BANK_URL")?, tests::timing::timeout())?;
     let app = Router::new().route("/{variant}/{version}/{id}", post(handle));
-    let app = app
-        .with_state(bank)
-        .layer(RunToEnd::new(locks.clone()).for_every_lock());
+    let app = app.with_state(bank).layer(RunToEnd::new(locks.clone()));
     let listener = tokio::net::TcpListener::bind(std::env::var("ADDRESS")?).await?;
     let server = |stop| axum::serve(listener, app).with_graceful_shutdown(stop);
     let budget = Duration::from_secs(20);
