@@ -150,7 +150,8 @@ impl Site {
 
     async fn is_live(&self) -> bool {
         let update = self.get("/locks").await;
-        update["error"].is_null() && update["ageMs"].as_u64().unwrap() <= 1_000
+        let age = update.get("ageMs").and_then(Value::as_u64).unwrap();
+        update.get("error").unwrap().is_null() && age <= 1_000
     }
 
     /// The number of scans for locks, and for marks.

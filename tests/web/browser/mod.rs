@@ -175,11 +175,9 @@ async fn the_keyboard_releases_the_holder_that_had_the_focus_before_an_update() 
     page.until("document.querySelectorAll('.act').length === 3");
     page.evaluate("document.querySelectorAll('.act')[1].focus()");
 
-    // The second holder misses its renewals, which moves it in the backend's order, and its row
-    // above another one.
-    let _other = locks.lock("account:7").acquire().await.unwrap();
+    // A renewal moves the second holder to the end of the backend's order.
     let raw = server.raw();
-    let ends = (raw.time().as_millis() + 600_000).to_string();
+    let ends = (raw.time().as_millis() + 3_600_000).to_string();
     let holders = format!("{}:h", wire::queue("boleto:42"));
     let owner = guards[1].owner_token().to_string();
     assert_eq!(
@@ -204,6 +202,7 @@ async fn the_keyboard_releases_the_holder_that_had_the_focus_before_an_update() 
     page.until("document.querySelectorAll('.act').length === 2");
     assert_eq!(page.evaluate("document.activeElement.tagName"), "TD");
 
+    let ends = (raw.time().as_millis() + 600_000).to_string();
     let owner = guards[2].owner_token().to_string();
     raw.run::<()>(&["ZADD", &holders, &ends, &owner]);
     page.until_text(ROW, "1 of 2 not renewed");

@@ -68,10 +68,8 @@ impl Identity {
                 let any = LockKey::as_listed("lockctl").expect("a plain word is a key");
                 locks.mark(any).await.map_err(|error| {
                     let kind = error.backend_failure().map(BackendError::kind);
-                    BackendError::new(
-                        kind.unwrap_or(BackendErrorKind::Unreachable),
-                        cause_of(&error),
-                    )
+                    let kind = kind.unwrap_or(BackendErrorKind::Unreachable);
+                    BackendError::new(kind, cause_of(&error)).with_source(error)
                 })?;
                 Vec::new()
             }
@@ -207,6 +205,7 @@ pub(in crate::cli) fn explain_failure(error: &BackendError) -> String {
         error.kind(),
         BackendErrorKind::Timeout | BackendErrorKind::Unreachable
     );
+    // An error with a source has a known cause, such as a refused connection.
     if !is_silent || error.source().is_some() {
         return explain(error);
     }

@@ -5,6 +5,7 @@
 
 mod identity;
 mod json;
+mod plan;
 mod progress;
 mod report;
 mod rules;
@@ -27,7 +28,7 @@ use crate::manager::restore::Found;
 use crate::stored::LARGE_RESULT;
 use identity::cause_of;
 pub(super) use identity::{Identity, explain_failure};
-pub(super) use report::Plan;
+pub(super) use plan::Plan;
 use report::Report;
 pub(super) use rules::Origin;
 use rules::{Concern, Handled, Verdict};

@@ -5,26 +5,12 @@
 
 use std::io;
 
-use serde_json::Value;
-
 use super::progress::Progress;
-use super::rules::{Concern, Origin, Verdict};
+use super::rules::{Concern, Verdict};
 use super::tally::Tally;
-use super::{Identity, json, text};
+use super::{Plan, json, text};
 use crate::cli::render::clean;
 use crate::cli::{NO_REPLY, Outcome, SUCCESS, Screen, Stop};
-
-/// What a run is about to do, which is printed before the first key.
-pub(in crate::cli) struct Plan<'a> {
-    pub(in crate::cli) origin: Origin,
-    pub(in crate::cli) writes: bool,
-    pub(in crate::cli) target: &'a Identity,
-    /// Lines about the entries, each with a label.
-    pub(in crate::cli) lines: Vec<(&'static str, String)>,
-    /// The same as the JSON field `source`.
-    pub(in crate::cli) source: Value,
-    pub(in crate::cli) warnings: Vec<String>,
-}
 
 pub(super) struct Report<'a, 'screen> {
     screen: &'a mut Screen<'screen>,

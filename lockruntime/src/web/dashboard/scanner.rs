@@ -75,7 +75,9 @@ impl Scanner {
                     clock::within(FRESH, self.spawn(Scan::Locks, state)).await;
                 }
             }
-            Err(_scanning) => drop(clock::within(FRESH, latest.changed()).await),
+            Err(_scanning) => {
+                clock::within(FRESH, latest.changed()).await;
+            }
         }
         let latest = latest.borrow().clone();
         let now = clock::now();
