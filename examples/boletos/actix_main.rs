@@ -1,4 +1,4 @@
-//! The service of `guide::payments`, in actix-web. It also runs the job of `guide::outcomes`.
+//! The service of `guide::payments`, in actix-web. It also runs the job of `guide::once`.
 //! `demo.rs` says how to run it.
 
 #![expect(unreachable_pub, reason = "the files are those of the guide")]

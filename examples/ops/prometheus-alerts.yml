@@ -179,7 +179,7 @@ groups:
           summary: The job {{ $labels.template }} is missing a period
           description: "No instance has finished a run in the first three quarters of a period, or a new job hasn't finished its first run. Check that the workers are up, and search their logs for the job's key."
           runbook: lockruntime/src/docs/operating.md#a-job-misses-a-period
-      # The reconciling job of guide/outcomes.md sets both gauges on the instance that ran it. The other instances keep their older counts,
+      # The reconciling job of guide/once.md sets both gauges on the instance that ran it. The other instances keep their older counts,
       # so this takes the count with the newest timestamp. It looks back a week, because that instance may have restarted or gone since.
       # A run misses a mark while a retry holds its key, so the highest count of 10 minutes decides. Keep that above several of its periods.
       # If one service has several such jobs, give their gauges a label, and add it to each `by` and `on` here.

@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 use std::sync::Mutex;
 
-use crate::mutex::lock;
+use crate::os::mutex::lock;
 
 /// Bounds [`FILLED`], because clients may choose the values of keys. The check ends once it is full.
 const MOST_FILLED: usize = 1_000;

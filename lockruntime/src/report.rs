@@ -11,9 +11,9 @@ use crate::backend::{
 };
 #[cfg(feature = "cli")]
 use crate::backend::{Inventory, ServerInfo};
-use crate::clock::{self, Moment};
 use crate::error::BackendError;
 use crate::key::is_deceptive;
+use crate::os::clock::{self, Moment};
 
 /// An error with its sources, which have the address and the advice.
 pub(crate) fn explain(mut error: &(dyn Error + 'static)) -> String {

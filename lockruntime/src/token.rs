@@ -7,7 +7,7 @@ use std::collections::HashMap;
 use std::fmt;
 use std::hash::{BuildHasherDefault, Hasher};
 
-use crate::identity;
+use crate::os::identity;
 
 /// Identifies a lock manager of one process. The owner tokens of all the manager's calls begin with this id.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -141,7 +141,7 @@ impl fmt::Debug for OwnerToken {
 ///
 /// Store the token next to the data that the lock protects, and reject writes with a token that is
 /// smaller than the stored token. Then a holder that lost its lock can't overwrite the data of a
-/// later holder. The [guide](crate::guide::fencing) shows how.
+/// later holder. The [guide](crate::guide::guards#fencing-tokens) shows how.
 ///
 /// ```
 /// # async fn example() -> Result<(), lockruntime::LockError> {

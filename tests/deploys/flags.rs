@@ -263,7 +263,7 @@ async fn resign_returns_after_a_shutdown_even_if_that_could_not_release() {
 /// The guide's loop.
 async fn evict_as_leader(locks: LockManager, journal: Journal) -> Result<(), Failure> {
     let evict_expired = || async { journal.add("evict") };
-    // Begin leaders.md
+    // Begin background.md
     let leadership = locks.leader("leader:cache").campaign()?;
     while !locks.is_shutting_down() {
         if leadership.is_leader() {
@@ -272,7 +272,7 @@ async fn evict_as_leader(locks: LockManager, journal: Journal) -> Result<(), Fai
         sleep(Duration::from_secs(1)).await;
     }
     leadership.resign().await; // the next instance leads at once
-    // End leaders.md
+    // End background.md
     Ok(())
 }
 

@@ -1,4 +1,4 @@
-//! The job of `guide/outcomes.md`, with text ids and a bank whose lookup the tests control.
+//! The job of `guide/once.md`, with text ids and a bank whose lookup the tests control.
 
 #![expect(unreachable_pub, reason = "the files are those of the guide")]
 

@@ -10,7 +10,7 @@ use tokio::time::sleep;
 use crate::jobs::{Failure, Journal};
 use crate::serve::idle_server;
 
-// Begin leaders.md
+// Begin background.md
 async fn fill_cache(cache: Cache, term: LeaderTerm) -> Result<(), Failure> {
     let _cleanup = ClearOnDrop(cache.clone());
     let mut tasks = tokio::task::JoinSet::new(); // dropping it aborts the tasks
@@ -33,7 +33,7 @@ impl Drop for ClearOnDrop {
         self.0.clear();
     }
 }
-// End leaders.md
+// End background.md
 
 const SECOND: Duration = Duration::from_secs(1);
 const SHARDS: usize = 4;

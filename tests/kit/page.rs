@@ -4,7 +4,7 @@
 //!
 //! | comment | meaning |
 //! |---|---|
-//! | `// Begin jobs.md`, `// End jobs.md` | only the lines between them are from that page |
+//! | `// Begin background.md`, `// End background.md` | only the lines between them are from that page |
 //! | `// Not on the page:` | the page lacks the next line |
 //! | `// On the page: CODE` | the page has this code instead of the next line |
 //!

@@ -60,7 +60,7 @@ fn find_unnamed(manifest: &str, text: &str) -> Vec<String> {
 fn a_project_has_only_the_dependencies_that_its_pages_name() {
     let guide = |page| read(&format!("lockruntime/src/docs/guide/{page}.md"));
     let header = |file| read(&format!("examples/frameworks/src/bin/{file}.rs"));
-    let with_job = guide("payments") + &guide("outcomes");
+    let with_job = guide("payments") + &guide("once");
     for (package, text) in [
         ("tests/pages/projects/actix", guide("payments")),
         ("tests/pages/projects/axum", with_job),

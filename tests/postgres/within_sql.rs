@@ -14,7 +14,7 @@ use tests_postgres::{ONLY_WITHIN, ROLE, book, pool};
 
 use crate::bank::{self, Bank, Failure, SERVERS};
 
-const REFERENCE: &str = include_str!("../../lockruntime/src/docs/database.md");
+const REFERENCE: &str = include_str!("../../lockruntime/src/docs/backends/postgres.md");
 const UNDO: &str = "DROP SCHEMA lockruntime CASCADE;";
 
 /// The reference's block in this language.

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use crate::clock::Moment;
+use crate::os::clock::Moment;
 use crate::stored::LARGE_RESULT;
 use crate::telemetry::Observer;
 

@@ -8,8 +8,8 @@
 use std::time::Duration;
 
 use super::lease::Lease;
-use crate::clock::Moment;
 use crate::error::{BackendError, BackendErrorKind};
+use crate::os::clock::Moment;
 use crate::token::FencingToken;
 
 /// For how many leases after the end of its function a lock is renewed. A result that can never be stored must not hold its key for ever.

@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use super::Acquisition;
 use crate::backend::{AcquireReply, BackendError, Handoff, Released, Renewed, Withdrawn};
-use crate::clock::Moment;
 use crate::error::LossReason;
+use crate::os::clock::Moment;
 use crate::telemetry::{Event, Observer};
 use crate::token::FencingToken;
 

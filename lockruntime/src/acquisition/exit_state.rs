@@ -1,6 +1,6 @@
 //! What calls mean for a process that is exiting. `watchdog/exit.rs` has the rules.
 
-use crate::clock::Moment;
+use crate::os::clock::Moment;
 
 /// The state of one call, or of several together.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

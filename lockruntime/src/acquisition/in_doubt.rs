@@ -4,7 +4,7 @@
 
 use std::time::Duration;
 
-use crate::clock::Moment;
+use crate::os::clock::Moment;
 
 /// A time on the server's clock that has passed, so that one more withdrawal ends the doubt.
 const PAST: u64 = 1;

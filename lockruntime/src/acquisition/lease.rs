@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::clock::Moment;
+use crate::os::clock::Moment;
 use crate::timing::Timing;
 use crate::token::FencingToken;
 

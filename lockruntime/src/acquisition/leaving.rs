@@ -20,8 +20,8 @@ use super::effects::Request;
 use super::renewals::retry_pause;
 use crate::backend::Renewed;
 use crate::backend::patience::REPORT_AFTER;
-use crate::clock::Moment;
 use crate::error::BackendError;
+use crate::os::clock::Moment;
 
 /// The longest pause between two requests after an error that somebody has to fix.
 const LONGEST_PAUSE: Duration = Duration::from_secs(5);

@@ -11,7 +11,7 @@
 use std::time::Duration;
 
 use super::CallSpec;
-use crate::clock::Moment;
+use crate::os::clock::Moment;
 
 const LONG_WAIT: Duration = Duration::from_secs(10);
 const RETRY: Duration = Duration::from_secs(60);

@@ -101,11 +101,11 @@ use tokio::runtime::Id;
 use tokio::sync::Notify;
 
 use crate::backend::Patience;
-use crate::clock::Moment;
 use crate::error::{BackendError, LockError, LossReason};
-use crate::identity::Origin;
-use crate::mutex::{lock, try_lock};
 use crate::options::Mode;
+use crate::os::clock::Moment;
+use crate::os::identity::Origin;
+use crate::os::mutex::{lock, try_lock};
 use crate::stored::{AttemptEnd, StoredResult};
 use crate::telemetry::{CutOff, Event, Stuck, Subject};
 use crate::timing::Timing;

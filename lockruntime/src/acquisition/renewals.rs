@@ -14,8 +14,8 @@
 use std::time::Duration;
 
 use crate::acquisition::lease::Lease;
-use crate::backoff::Backoff;
-use crate::clock::Moment;
+use crate::os::backoff::Backoff;
+use crate::os::clock::Moment;
 
 const FIRST_RETRY: Duration = Duration::from_millis(20);
 const LAST_RETRY: Duration = Duration::from_millis(500);

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use crate::backend::BackendError;
-use crate::clock::Moment;
+use crate::os::clock::Moment;
 use crate::telemetry::Stuck;
 
 /// For how long a queued call still blames its last failure. It isn't zero, because a backend that

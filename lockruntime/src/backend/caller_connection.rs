@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::{AcquireReply, AcquireRequest, BackendError, BoxFuture, ReleaseRequest, Released};
-use crate::clock::Moment;
+use crate::os::clock::Moment;
 
 /// The connections of all runtimes. Only backends of this crate have them.
 #[doc(hidden)]

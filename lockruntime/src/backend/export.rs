@@ -6,8 +6,8 @@ use std::time::Duration;
 use tokio::sync::mpsc::Sender;
 
 use super::Listing;
-use crate::clock::{self, Moment};
 use crate::health::Finding;
+use crate::os::clock::{self, Moment};
 
 /// A request for all results and marks of one `app` and `env`.
 #[derive(Debug)]

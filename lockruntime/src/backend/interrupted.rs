@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::clock::{self, Moment};
+use crate::os::clock::{self, Moment};
 
 /// How much later a mark can seem to end than its entry says, through rounding and clock drift.
 const CLOCK_SLACK: Duration = Duration::from_millis(50);
@@ -38,7 +38,7 @@ pub struct InterruptedKey {
     /// it. Pass the whole entry to `resolve`, because this text alone would be escaped again.
     ///
     /// **Percent-decode an id before you ask your bank about it**, as
-    /// [the guide's job](crate::guide::outcomes#a-reconciling-job) does. The bank has no charge for
+    /// [the guide's job](crate::guide::once#a-reconciling-job) does. The bank has no charge for
     /// `INV%3A42`, although it may have one for `INV:42`.
     pub key: String,
     /// The remaining TTL of the key's newest mark, at the time when the list read it. When it ends,

@@ -8,7 +8,7 @@ use super::{
     RenewRequest, Renewed, Replies, Snapshot, WithdrawRequest, Withdrawn,
 };
 use crate::error::ConfigError;
-use crate::lock_url::{self, LockUrl};
+use crate::net::lock_url::{self, LockUrl};
 
 /// Refuses every lock, so it never has anything to renew or release.
 #[derive(Debug)]

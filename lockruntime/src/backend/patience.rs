@@ -20,7 +20,7 @@ use std::pin::Pin;
 use std::task::Poll;
 use std::time::Duration;
 
-use crate::clock::{self, Moment};
+use crate::os::clock::{self, Moment};
 
 /// A connection is silent after this time without any reply, unless the network is slow.
 pub(crate) const SILENCE_LIMIT: Duration = Duration::from_millis(500);

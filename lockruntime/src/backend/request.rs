@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::{BackendError, Holder, Patience};
-use crate::clock;
 use crate::options::{Defaults, Mode, Sharing};
+use crate::os::clock;
 use crate::stored::{AttemptEnd, StoredResult};
 use crate::token::{FencingToken, OwnerToken, ProcessId};
 

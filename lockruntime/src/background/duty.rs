@@ -8,8 +8,8 @@ use futures_util::future::{Either, select};
 use tokio::sync::watch;
 
 use super::term::LeaderTerm;
-use crate::clock;
 use crate::guard::HeldLock;
+use crate::os::clock;
 use crate::telemetry::{self, BackgroundEvent};
 
 /// Nothing cancels a function that has released its lock itself, so each duty checks for that.

@@ -13,10 +13,10 @@ use super::stop::Stop;
 use super::task::{catch_panic, is_bad_setting, report_unreached};
 use super::term::LeaderTerm;
 use crate::call::nesting;
-use crate::clock;
 use crate::error::{LockError, LossReason};
 use crate::manager::{LockManager, LockRequest};
-use crate::mutex::lock;
+use crate::os::clock;
+use crate::os::mutex::lock;
 use crate::telemetry::{self, BackgroundEvent};
 use crate::watchdog::Work;
 

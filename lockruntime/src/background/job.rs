@@ -15,10 +15,10 @@ use super::schedule::Schedule;
 use super::stop::Stop;
 use super::task::{catch_panic, is_bad_setting, report_unreached, run_in_task};
 use crate::call::nesting;
-use crate::clock::{self, Moment};
 use crate::error::{ConfigError, LockError};
 use crate::manager::LockManager;
-use crate::mutex::lock;
+use crate::os::clock::{self, Moment};
+use crate::os::mutex::lock;
 use crate::telemetry::{self, BackgroundEvent};
 use crate::token::FencingToken;
 use crate::watchdog::Work;
@@ -33,7 +33,7 @@ impl LockManager {
     /// the current period at its start, and then ten times per period or once a minute, whichever
     /// is more often. The first run that returns `Ok` finishes the period, so a deploy, a crash or
     /// an outage only delays it, if the outage or the killed instance's lease ends within the
-    /// period. See [the guide](crate::guide::jobs).
+    /// period. See [the guide](crate::guide::background#scheduled-jobs).
     ///
     /// A run may take any time, unless you set a [`limit`](JobRequest::limit). One that outlasts
     /// both its period and the manager's [`warn_after`](crate::LockManagerBuilder::warn_after) is
@@ -313,7 +313,7 @@ impl JobRun {
         self.period
     }
 
-    /// The [fencing token](crate::guide::fencing) of the job's key, which grows with every run.
+    /// The [fencing token](crate::guide::guards#fencing-tokens) of the job's key, which grows with every run.
     #[must_use]
     pub fn fencing_token(&self) -> FencingToken {
         self.fencing_token

@@ -13,14 +13,14 @@ use super::role::Role;
 use super::stop::{Owner, Stop};
 use super::task::{run_in_task, spawn_loop};
 use super::term::LeaderTerm;
-use crate::clock;
 use crate::error::ConfigError;
 use crate::guard::HeldLock;
 use crate::manager::LockManager;
+use crate::os::clock;
 
 impl LockManager {
     /// Creates a leader: one instance holds `key` and works, while the others wait to take over.
-    /// See [the guide](crate::guide::leaders).
+    /// See [the guide](crate::guide::background#leaders).
     ///
     /// | Your code | Method |
     /// |---|---|

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use super::stop::Stop;
 use crate::error::ConfigError;
-use crate::mutex::lock;
+use crate::os::mutex::lock;
 use crate::telemetry::{self, BackgroundEvent};
 
 /// Loops with the same key and the same role are replicas. Loops with different roles block each

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use crate::backoff::Backoff;
-use crate::clock::Moment;
+use crate::os::backoff::Backoff;
+use crate::os::clock::Moment;
 
 /// A result is kept for two periods, and `once` keeps one for a year at most.
 const LONGEST_PERIOD: Duration = Duration::from_secs(365 * 24 * 60 * 60 / 2);

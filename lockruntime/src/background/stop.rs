@@ -6,8 +6,8 @@ use std::time::Duration;
 use futures_util::future::select;
 use tokio::sync::watch;
 
-use crate::clock;
 use crate::manager::LockManager;
+use crate::os::clock;
 
 /// Keeps a loop running, until its last clone is dropped or one of them sends.
 pub(super) type Owner = watch::Sender<()>;

@@ -11,10 +11,10 @@ use std::time::Duration;
 use futures_util::future::select;
 
 use crate::acquisition::CallSpec;
-use crate::clock;
 use crate::error::LockError;
 use crate::guard::{HeldLock, LockGuard};
 use crate::options::{Mode, OnInterrupted};
+use crate::os::clock;
 use crate::stored::OnceCall;
 use crate::watchdog::Watchdog;
 

@@ -27,9 +27,9 @@ use super::lock_key::lock_key;
 use super::{CallSpecs, Entered, durability, several};
 use crate::acquisition::CallSpec;
 use crate::call::nesting::{self, ChainEntry, NewEntry};
-use crate::clock;
 use crate::error::{LockError, LossReason};
 use crate::guard::{KeyHold, LockGuard};
+use crate::os::clock;
 use crate::telemetry::CallSpan;
 use crate::watchdog::Watchdog;
 

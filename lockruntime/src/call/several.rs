@@ -24,11 +24,11 @@ use crate::backend::BoxFuture;
 use crate::call::Entered;
 use crate::call::lock_key::lock_key;
 use crate::call::nesting::{self, ChainEntry, NestedPermit, NewEntry};
-use crate::clock::{self, Moment};
 use crate::error::{BackendError, BackendErrorKind, LockError};
 use crate::guard::{HeldLock, KeyHold, LockGuard};
 use crate::key::LockKey;
 use crate::options::{Mode, Sharing};
+use crate::os::clock::{self, Moment};
 use crate::timing::Timing;
 use crate::watchdog::Watchdog;
 

@@ -6,7 +6,7 @@ use super::Screen;
 use super::args::StorageArguments;
 use crate::backend::InterruptedKey;
 use crate::key::is_deceptive;
-use crate::lock_url::slipped;
+use crate::net::lock_url::slipped;
 use crate::report;
 pub(super) use crate::report::word;
 

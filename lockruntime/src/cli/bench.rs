@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use super::render::{Tone, cell, table, toned};
 use super::{Outcome, SUCCESS, Screen};
-use crate::clock;
 use crate::error::LockError;
 use crate::manager::LockManager;
+use crate::os::clock;
 
 /// The number of handoffs to measure. Each takes longer to prepare.
 const HANDOFFS: u32 = 50;
@@ -20,7 +20,7 @@ pub(super) async fn bench(
     screen: &mut Screen<'_>,
 ) -> Outcome {
     crate::telemetry::silence_stderr();
-    let key = format!("lockctl-bench:{:016x}", crate::identity::random());
+    let key = format!("lockctl-bench:{:016x}", crate::os::identity::random());
     let count = count.max(1);
     let cycles = cycles(managers[0], &key, count).await?;
     let handoffs = handoffs(managers, &key, count.min(HANDOFFS)).await?;

@@ -29,8 +29,8 @@ mod with_sqlx {
     use crate::cli::table_lock::{self, TableLock};
     use crate::cli::{NO_REPLY, Stop, USAGE_ERROR};
     use crate::error::{BackendError, BackendErrorKind, ConfigError, LockError};
-    use crate::lock_url::slipped;
     use crate::manager::LockManager;
+    use crate::net::lock_url::slipped;
     use crate::report::explain;
     use crate::schema::checks;
     use crate::stored::StoredResult;

@@ -12,8 +12,8 @@ use super::table_lock::TableLock;
 use super::transactions::{self, Transaction};
 use super::{NO_REPLY, Outcome, SUCCESS, Screen, Stop, advice, transaction_table};
 use crate::backend::{Held, Inventory, Listed, Listing, LockState, RECORD_VERSION, RenewalState};
-use crate::clock;
 use crate::manager::LockManager;
+use crate::os::clock;
 use crate::report::{self, time};
 
 const HEAD: [&str; 9] = [
@@ -159,7 +159,7 @@ pub(super) async fn watch(
     screen: &mut Screen<'_>,
 ) -> Outcome {
     let database = database.map(Connection::to).transpose()?;
-    let mut end = Box::pin(crate::signal::shutdown_signal());
+    let mut end = Box::pin(crate::os::signal::shutdown_signal());
     let mut updates = 0;
     // success as soon as there was one reply
     let mut code = NO_REPLY;

@@ -169,7 +169,7 @@ pub fn run(args: impl IntoIterator<Item = OsString>, mut screen: Screen<'_>) -> 
                 drop(writeln!(
                     to,
                     "{}",
-                    crate::lock_url::slipped::hide_password(&line)
+                    crate::net::lock_url::slipped::hide_password(&line)
                 ));
             }
             return code;

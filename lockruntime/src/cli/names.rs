@@ -3,8 +3,8 @@
 
 use super::args::StorageArguments;
 use super::{MIN_WAIT, Stop, USAGE_ERROR, manager};
-use crate::lock_url;
 use crate::manager::read_url;
+use crate::net::lock_url;
 
 /// The names under which a configuration without its own has stored its data.
 const UNNAMED_APP: &str = "app";

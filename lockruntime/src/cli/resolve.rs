@@ -11,7 +11,7 @@ use crate::error::LockError;
 use crate::key::LockKey;
 use crate::manager::{LockManager, Resolution, Resolved};
 use crate::stored::LARGEST_VALUE;
-use crate::{clock, report};
+use crate::{os::clock, report};
 
 /// How far a mark's end may be from `--expires`, which lacks the fraction of its second and
 /// includes the delay of a reply.

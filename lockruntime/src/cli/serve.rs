@@ -34,7 +34,7 @@ pub(super) async fn serve(locks: LockManager, page: Page, screen: &mut Screen<'_
     // open pages would keep the server running
     futures_util::future::select(
         std::pin::pin!(served.into_future()),
-        std::pin::pin!(crate::signal::shutdown_signal()),
+        std::pin::pin!(crate::os::signal::shutdown_signal()),
     )
     .await;
     Ok(SUCCESS)

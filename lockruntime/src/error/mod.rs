@@ -346,7 +346,7 @@ pub enum LockError {
     /// its function didn't run.
     ///
     /// Check what that attempt did, and record the answer with `lockctl resolve` or
-    /// [`resolve`](crate::LockManager::resolve). See [`guide::outcomes`](crate::guide::outcomes).
+    /// [`resolve`](crate::LockManager::resolve). See [`guide::once`](crate::guide::once#unknown-outcomes).
     #[error(
         "lock {key:?}: the function didn't run, because an earlier attempt was interrupted and \
          may have done its work. Check what that attempt did, and record the answer with lockctl \

@@ -9,10 +9,10 @@ use futures_util::future::join_all;
 
 use super::KeyHold;
 use crate::acquisition::{Input, ReleaseOutcome};
-use crate::clock;
 use crate::error::{LockError, LossReason};
 use crate::key::LockKey;
 use crate::options::SHORTEST_LEASE;
+use crate::os::clock;
 use crate::telemetry::CallSite;
 use crate::token::{FencingToken, OwnerToken};
 use crate::watchdog::{Watchdog, WeakWatchdog};

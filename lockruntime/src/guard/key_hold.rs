@@ -5,8 +5,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use crate::acquisition::{Acquisition, ReleaseOutcome};
 use crate::backend::{BackendError, BackendErrorKind};
-use crate::clock::{self, Moment};
 use crate::error::{LockError, LossReason};
+use crate::os::clock::{self, Moment};
 use crate::token::FencingToken;
 
 /// One key of a held lock, and the token under which it is held.

@@ -11,10 +11,10 @@ pub use held_lock::HeldLock;
 pub(crate) use key_hold::KeyHold;
 
 use crate::acquisition::{Acquisition, Input};
-use crate::blocking::block_on;
-use crate::clock;
 use crate::error::{LockError, LossReason};
 use crate::key::LockKey;
+use crate::os::blocking::block_on;
+use crate::os::clock;
 use crate::token::{FencingToken, OwnerToken};
 use crate::watchdog::Watchdog;
 

@@ -9,8 +9,8 @@ use super::storage::{NO_STORAGE, Opened, Storage};
 use super::variable::{set, variable};
 use crate::backend::Backend;
 use crate::error::ConfigError;
-use crate::lock_url::slipped;
 use crate::manager::{Inner, LockManager};
+use crate::net::lock_url::slipped;
 use crate::options::{Defaults, LONGEST_LEASE, SHORTEST_LEASE};
 use crate::redact::Redact;
 use crate::telemetry::{self, Event, Hook, Observer};
@@ -181,7 +181,7 @@ impl LockManagerBuilder {
     ///
     /// It must be at least 100 ms, and defaults to 2 s. If the runtime is blocked for longer, the
     /// lock goes to the next caller, the blocked call rejoins the queue, and that runtime's other
-    /// waiters get [less time](crate::guide::time_limits). This doesn't limit how long your
+    /// waiters get [less time](crate::guide::settings#time-limits). This doesn't limit how long your
     /// function runs.
     pub fn claim_timeout(mut self, timeout: Duration) -> Self {
         self.defaults.timing.claim_timeout = timeout;
@@ -316,9 +316,9 @@ impl LockManagerBuilder {
     /// Whether calls with [`within`](crate::guide::within) let your driver keep their statements
     /// prepared. By default, sqlx and diesel-async do, and deadpool-postgres doesn't.
     ///
-    /// Set `true` to use [deadpool's cache](crate::guide::database#prepared-statements) too, but
+    /// Set `true` to use [deadpool's cache](crate::guide::postgres#prepared-statements) too, but
     /// only if your connections keep their prepared statements. Set `false` behind a
-    /// [pooler that doesn't](crate::guide::database#behind-a-pooler).
+    /// [pooler that doesn't](crate::guide::postgres#your-pool-behind-a-pooler).
     #[cfg(feature = "transaction")]
     pub fn cache_statements(mut self, caches: bool) -> Self {
         self.defaults.cache_statements = Some(caches);

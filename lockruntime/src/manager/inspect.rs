@@ -118,7 +118,7 @@ impl LockManager {
     ///
     /// A key is listed if it has a mark, but no result and no running attempt. An attempt whose
     /// process has died counts as running until its lease expires. [`resolve`](Self::resolve) each
-    /// key, as [the guide's job](crate::guide::outcomes#a-reconciling-job) does. **A mark ends with
+    /// key, as [the guide's job](crate::guide::once#a-reconciling-job) does. **A mark ends with
     /// its TTL, as does a result that you record, and then a retry runs the function again.**
     ///
     /// `pattern`, permissions and [`gaps`](InterruptedList::gaps) work as in [`list`](Self::list).
@@ -258,7 +258,7 @@ impl LockManager {
             };
             drop(futures_util::future::join(self.export(everything(), sender), read_all).await);
         };
-        crate::clock::within(limit, search).await;
+        crate::os::clock::within(limit, search).await;
         systems
     }
 

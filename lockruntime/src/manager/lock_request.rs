@@ -6,13 +6,13 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::blocking::block_on;
 use crate::call::{CallSpecs, nesting, run, run_to_end, several};
 use crate::error::LockError;
 use crate::guard::LockGuard;
 use crate::key::LockKey;
 use crate::manager::{LockManager, NamedKey};
 use crate::options::{AcquireOptions, Mode, OnLost, Sharing};
+use crate::os::blocking::block_on;
 use crate::stored::OnceCall;
 use crate::telemetry::{CallSite, NO_TEMPLATE};
 
@@ -199,7 +199,7 @@ impl<'a> LockRequest<'a> {
     }
 
     /// Declares that this call may hold or wait for the lock indefinitely, as a
-    /// [leader](crate::guide::leaders) and its followers do, so it is never reported as
+    /// [leader](crate::guide::background#leaders) and its followers do, so it is never reported as
     /// stuck.
     pub fn endless(mut self) -> Self {
         self.options.endless = true;
@@ -320,7 +320,7 @@ impl<'a> LockRequest<'a> {
     /// Waits for the lock, and returns a guard that holds it until it is released or dropped.
     ///
     /// A guard can't cancel your code if the lock is lost, so prefer [`run`](Self::run), or send
-    /// the [fencing token](crate::guide::fencing) with every write.
+    /// the [fencing token](crate::guide::guards#fencing-tokens) with every write.
     ///
     /// # Examples
     ///
@@ -481,7 +481,7 @@ impl<'a> LockRequest<'a> {
     ///
     /// **If the lock is lost, nothing can cancel `function`.** It runs to completion while another
     /// caller may hold the lock. The call then discards its value and returns [`LockError::Lost`],
-    /// or returns the value with [`OnLost::Continue`]. Only [fencing tokens](crate::guide::fencing)
+    /// or returns the value with [`OnLost::Continue`]. Only [fencing tokens](crate::guide::guards#fencing-tokens)
     /// protect your data in this case, so send the token with every write, and have the database
     /// reject older ones. In a long function, also check
     /// [`HeldLock::is_held`](crate::HeldLock::is_held) between steps.

@@ -48,7 +48,6 @@ pub(crate) use storage::read as read_url;
 pub use within_request::{Claim, Claimed};
 
 use crate::backend::Capabilities;
-use crate::blocking::block_on;
 use crate::call::run_to_end::{self, RunsToEnd};
 use crate::call::several;
 #[cfg(doc)]
@@ -58,6 +57,7 @@ use crate::error::{BackendError, ConfigError};
 use crate::guard::LockGuard;
 use crate::health::Health;
 use crate::options::Defaults;
+use crate::os::blocking::block_on;
 use crate::redact::Redact;
 use crate::watchdog::Watchdog;
 
@@ -288,7 +288,7 @@ impl LockManager {
     /// process's default.
     ///
     /// Spawned tasks don't inherit the manager, so wrap them in `scope` too. If a locked function
-    /// does that, its task can still acquire locks during a [shutdown](crate::guide::shutdown), for
+    /// does that, its task can still acquire locks during a [shutdown](crate::guide::cancellation#shutting-down-a-service), for
     /// as long as the function runs, and its [effects](crate::start_effect) belong to that function.
     ///
     /// Dropping the returned future drops `future`. To protect a function with `once` from that,
@@ -323,7 +323,7 @@ impl LockManager {
     /// its calls leave their queues. If you drop it later, all of `future` keeps running in a new
     /// task, or in a new thread outside tokio, and its output is discarded. It keeps this manager
     /// and its tracing span, but loses other task-local values. A
-    /// [shutdown](crate::guide::shutdown) waits for it, and cancels it at the same deadline as
+    /// [shutdown](crate::guide::cancellation#shutting-down-a-service) waits for it, and cancels it at the same deadline as
     /// other functions.
     ///
     /// **Put it around the outermost locked call.** Inside a locked function, it doesn't keep that

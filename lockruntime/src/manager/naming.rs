@@ -6,10 +6,10 @@ use std::fmt::{self, Write};
 use std::sync::Arc;
 
 use crate::backend::Holder;
-use crate::clock;
 use crate::error::ConfigError;
 use crate::key::LockKey;
-use crate::lock_url::slipped;
+use crate::net::lock_url::slipped;
+use crate::os::clock;
 use crate::token::ProcessId;
 
 /// The names of a manager that needs none. Stored data of a manager that was given none has them too.

@@ -15,10 +15,10 @@ use super::LockManager;
 use super::results::Write;
 use crate::backend::InterruptedKey;
 use crate::call::once::Storable;
-use crate::clock::{self, Moment};
 use crate::error::LockError;
 use crate::key::LockKey;
 use crate::options::Mode;
+use crate::os::clock::{self, Moment};
 use crate::stored::{LARGEST_VALUE, StoredResult};
 use crate::telemetry::{self, CallSite, NO_TEMPLATE};
 
@@ -126,7 +126,7 @@ impl LockManager {
     /// Check the [`Resolved`] that you get, because `resolve(…).await??;` discards
     /// [`Busy`](Resolved::Busy), which means that nothing was recorded.
     ///
-    /// [`guide::outcomes`](crate::guide::outcomes) has a complete job, and the limits for
+    /// [`guide::once`](crate::guide::once#unknown-outcomes) has a complete job, and the limits for
     /// `transaction` and `web::IdempotencyKeys`.
     ///
     /// # Examples

@@ -21,9 +21,9 @@ use super::resolve::OWN_MARK_TTL;
 use super::results::Write;
 use crate::backend::export::{Entry, Export, Exported, Server};
 use crate::backend::{Listing, Replaced};
-use crate::clock::{self, Moment};
 use crate::error::{BackendError, LockError};
 use crate::key::LockKey;
+use crate::os::clock::{self, Moment};
 use crate::stored::{LARGE_RESULT, StoredResult};
 
 /// For how long a command that is killed keeps its keys locked. It outlasts the stall that

@@ -9,11 +9,11 @@ use crate::backend::{Backend, BoxFuture};
 #[cfg(feature = "cli")]
 use crate::backend::{Replaced, Replacement};
 use crate::call::{nesting, run};
-use crate::clock::{self, Moment};
 use crate::error::{BackendError, LockError};
 use crate::guard::HeldLock;
 use crate::key::LockKey;
 use crate::options::{AcquireOptions, Mode};
+use crate::os::clock::{self, Moment};
 use crate::stored::{OnceCall, OnceOptions, StoredResult};
 use crate::telemetry::NO_TEMPLATE;
 
@@ -129,7 +129,7 @@ impl LockManager {
     /// `lockctl resolve --replace`, which lets no retry run.
     ///
     /// A function that is currently running will still store its result, and so will one whose
-    /// [result is late](crate::guide::failures#a-result-that-is-late). On Redis, a result that
+    /// [result is late](crate::guide::guarantees#a-result-that-is-late). On Redis, a result that
     /// another manager has stored in the last minute can also return, because that manager repeats
     /// its latest releases to a master when it reconnects.
     ///

@@ -32,9 +32,9 @@ use tokio::sync::oneshot;
 use tokio::task::coop::unconstrained;
 
 use super::LockManager;
-use crate::clock::{self, Moment};
 #[cfg(doc)]
 use crate::error::LockError;
+use crate::os::clock::{self, Moment};
 use crate::telemetry;
 use crate::watchdog::Watchdog;
 
@@ -72,7 +72,7 @@ impl LockManager {
     ///    counts the results of `once` that the backend hasn't confirmed, or else the other
     ///    releases. It never exits the process.
     ///
-    /// With 20 s, started work has at least 14 s. The [guide](crate::guide::shutdown) explains how
+    /// With 20 s, started work has at least 14 s. The [guide](crate::guide::cancellation#shutting-down-a-service) explains how
     /// to choose a budget, and what a shutdown can't protect.
     ///
     /// If the server returns or panics before the signal, the locks shut down first, and `serve`
@@ -82,7 +82,7 @@ impl LockManager {
     ///
     /// **Spawn actix-web's server if it shares your future with other work.** Dropping that server
     /// stops its workers in the middle of their handlers, and `select!`, `try_join!` or a panic in
-    /// a `join!` drop it. The guide shows [two servers](crate::guide::shutdown#two-servers).
+    /// a `join!` drop it. The guide shows [two servers](crate::guide::cancellation#two-servers).
     ///
     /// # Cancel safety
     ///

@@ -9,11 +9,11 @@ use crate::backend::none::NoStorage;
 use crate::backend::postgres::PostgresBackend;
 #[cfg(feature = "redis")]
 use crate::backend::redis::{RedisBackend, url as redis_url};
-use crate::credentials::CredentialsSource;
 use crate::error::ConfigError;
-use crate::lock_url::{self, LockUrl};
+use crate::net::credentials::CredentialsSource;
+use crate::net::lock_url::{self, LockUrl};
 #[cfg(any(feature = "postgres-no-provider", feature = "tls-no-provider"))]
-use crate::tls::TlsSettings;
+use crate::net::tls::TlsSettings;
 
 const EXAMPLES: &str = "memory://, redis://host:6379, rediss://host:6379, redis+unix:///path/redis.sock, \
                         redis+sentinel://host:26379,host:26379,host:26379/mymaster, redis+cluster://host:6379,host:6379, \

@@ -6,10 +6,10 @@ use std::sync::Arc;
 use super::LockManagerBuilder;
 use super::variable::{set, variable};
 use crate::backend::Backend;
-use crate::credentials::{Credentials, CredentialsSource};
 use crate::error::ConfigError;
+use crate::net::credentials::{Credentials, CredentialsSource};
 #[cfg(any(feature = "postgres-no-provider", feature = "tls-no-provider"))]
-use crate::tls::TlsSettings;
+use crate::net::tls::TlsSettings;
 
 impl LockManagerBuilder {
     /// Stores locks in this backend. You can't combine this with a URL.

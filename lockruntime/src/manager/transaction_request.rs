@@ -14,7 +14,7 @@ use crate::transaction::{self, AsDatabase, Database, Driver, Plan, Progress};
 
 impl LockRequest<'_> {
     /// Waits for the lock, runs `function` in a transaction that the lock fences, and releases the lock. `Ok` commits. See the
-    /// [guide](crate::guide::transaction).
+    /// [guide](crate::guide::within#letting-the-library-open-the-transaction).
     ///
     #[cfg_attr(feature = "sqlx-0_9", doc = "```no_run")]
     #[cfg_attr(not(feature = "sqlx-0_9"), doc = "```ignore")]
@@ -55,7 +55,7 @@ impl LockRequest<'_> {
 impl<Choice> OnceRequest<'_, Choice> {
     /// Like [`run`](Self::run), but runs `function` in a transaction that also commits its result,
     /// so its writes happen exactly once, whatever happens to this process or to the lock. This
-    /// also works on a quorum. See the [guide](crate::guide::transaction).
+    /// also works on a quorum. See the [guide](crate::guide::within#letting-the-library-open-the-transaction).
     ///
     /// # Cancel safety
     ///

@@ -1,7 +1,7 @@
 //! Settings from the environment.
 
 use crate::error::ConfigError;
-use crate::lock_url;
+use crate::net::lock_url;
 
 /// `None` if the text is empty: shells pass unset variables like this.
 pub(super) fn set(text: &str) -> Option<String> {

@@ -1,6 +1,6 @@
 //! The library's tables and functions in PostgreSQL, as numbered migrations.
 //!
-//! The [guide](crate::guide::database) says how to apply them, and what each is needed for. To use
+//! The [guide](crate::guide::postgres#the-schema) says how to apply them, and what each is needed for. To use
 //! your own migration tool, copy each of [`MIGRATIONS`] into it. A service that only uses `within`
 //! needs only [`WITHIN`].
 //!

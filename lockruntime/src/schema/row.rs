@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use sha2::{Digest, Sha256};
 
-use crate::clock::millis_up;
+use crate::os::clock::millis_up;
 
 /// How the full name of a lock begins if its manager has neither `app` nor `env`.
 pub(crate) const UNNAMED: &str = "lib_lock:app:prod:";

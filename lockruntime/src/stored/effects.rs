@@ -4,7 +4,7 @@ use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering::SeqCst};
 use std::sync::{Arc, Mutex};
 
 use super::{AttemptEnd, OnceCall};
-use crate::mutex::lock;
+use crate::os::mutex::lock;
 
 /// The bit that says that the function has finished. The other bits count its effects.
 const CLOSED: u64 = 1 << 63;

@@ -18,8 +18,8 @@ use std::time::Duration;
 
 use sha2::{Digest, Sha256};
 
-use crate::clock::Moment;
 use crate::options::OnInterrupted;
+use crate::os::clock::Moment;
 use effects::Effects;
 pub(crate) use function::Function;
 

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Mutex;
 
 use super::{Event, metrics};
-use crate::mutex::lock;
+use crate::os::mutex::lock;
 
 /// Whether each master of one manager's quorum is up, as `lockruntime_backend_up` has it.
 #[derive(Default)]

@@ -11,9 +11,9 @@ use super::availability::Availability;
 use super::log_limit::LogLimit;
 use super::reach::Reach;
 use super::{CutOff, Event, NestedWait, Subject, is_silenced, metrics, trace};
-use crate::clock::{self, Moment};
 use crate::error::{BackendError, BackendErrorKind};
-use crate::mutex::lock;
+use crate::os::clock::{self, Moment};
+use crate::os::mutex::lock;
 use crate::token::OwnerToken;
 
 /// The shortest time between two warnings about long queues.

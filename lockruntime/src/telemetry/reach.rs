@@ -6,7 +6,7 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering::Relaxed};
 
 use super::Event;
-use crate::mutex::lock;
+use crate::os::mutex::lock;
 
 /// The hash of the backend that any manager has reached last, for a program that builds a manager
 /// for each run. It has no mutex, because a process may fork while its first manager connects.

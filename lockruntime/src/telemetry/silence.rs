@@ -1,6 +1,6 @@
 //! Decides whether the application's callback, logger and recorder may still be called.
 
-use crate::identity::ProcessFlag;
+use crate::os::identity::ProcessFlag;
 
 static IS_SILENCED: ProcessFlag = ProcessFlag::new();
 
@@ -19,7 +19,7 @@ pub(crate) fn is_silenced() -> bool {
 #[cfg(feature = "tracing")]
 #[inline]
 pub(crate) fn may_trace() -> bool {
-    !is_silenced() && !crate::blocking::are_thread_locals_gone()
+    !is_silenced() && !crate::os::blocking::are_thread_locals_gone()
 }
 
 /// Logs with the macro of `tracing` for this level. Every line of this crate goes through here.

@@ -10,9 +10,9 @@ use tracing::level_filters::LevelFilter;
 use tracing::{Span, record_all};
 
 use super::may_trace;
-use crate::clock::{self, Moment};
 use crate::error::LockError;
 use crate::options::Mode;
+use crate::os::clock::{self, Moment};
 use crate::token::FencingToken;
 
 /// The target of the span.

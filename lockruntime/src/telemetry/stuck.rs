@@ -9,7 +9,7 @@ use std::sync::Mutex;
 use super::event::Stuck;
 use super::metrics;
 use super::observer::call_safely;
-use crate::mutex::lock;
+use crate::os::mutex::lock;
 
 /// The number of stuck calls for each template.
 pub(crate) type StuckCounts = BTreeMap<(&'static str, Stuck), u32>;

@@ -9,9 +9,9 @@ use crate::backend::{
     ReleaseRequest, Released, RenewRequest, Renewed, Replies, ServerInfo, Snapshot,
     WithdrawRequest, Withdrawn,
 };
-use crate::clock;
 use crate::health::Health;
-use crate::mutex::lock;
+use crate::os::clock;
+use crate::os::mutex::lock;
 
 /// How long an operator's request may take.
 const INSPECTION: Duration = Duration::from_secs(1);

@@ -9,9 +9,9 @@ use std::time::Duration;
 use tokio::runtime::{Handle, RuntimeFlavor};
 
 use crate::backend::memory::MemoryBackend;
-use crate::clock::virtual_time;
 use crate::error::ConfigError;
 use crate::manager::{LockManager, LockManagerBuilder};
+use crate::os::clock::virtual_time;
 pub use faulty::FaultyBackend;
 
 /// A simulated process for tests, with fault injection.

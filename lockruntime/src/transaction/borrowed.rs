@@ -15,7 +15,7 @@ use super::outcome::{Progress, TxOutcome};
 use super::sql::{self, CommitRows, TxId};
 use super::turns;
 use crate::call::nesting::{BRIEFLY, DroppedWork};
-use crate::clock;
+use crate::os::clock;
 
 /// How long a call waits for a rollback before the cleanup takes over. The function may have left a statement that needs a cancellation.
 const QUICK_ROLLBACK: Duration = Duration::from_secs(1);

@@ -36,9 +36,9 @@ use tokio::runtime::Handle;
 use super::driver::{Connection, Driver, DriverError};
 use super::outcome::{Progress, TxOutcome};
 use super::sql::{self, Activity, CommitRows, Tag, TxId};
-use crate::backoff::Backoff;
-use crate::clock;
-use crate::mutex::lock;
+use crate::os::backoff::Backoff;
+use crate::os::clock;
+use crate::os::mutex::lock;
 
 /// After this time without a sign of life, a connection gives up its place.
 const SILENCE: Duration = Duration::from_secs(30);

@@ -64,7 +64,7 @@ impl<D: Driver> Database<D> {
     /// `transaction` find them. Defaults to `false`.
     ///
     /// Turn it on while you
-    /// [add `transaction` to a running service](crate::guide::transaction#adding-it-to-a-running-service).
+    /// [add `transaction` to a running service](crate::guide::within#adding-it-to-a-running-service).
     ///
     /// A call checks the copy first. If the lock backend rejects a large value, the copy has no
     /// value. Retries then return [`NoResult`](crate::LockError::NoResult), although PostgreSQL has

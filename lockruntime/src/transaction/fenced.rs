@@ -18,9 +18,9 @@ use super::turns::{self, Turns};
 use super::{Database, request, sweep, warnings};
 use crate::acquisition::{Acquisition, CallSpec};
 use crate::call::nesting;
-use crate::clock;
 use crate::error::{LockError, LossReason};
 use crate::guard::HeldLock;
+use crate::os::clock;
 use crate::stored::{OnceCall, StoredResult};
 use crate::telemetry::Event;
 

@@ -8,11 +8,11 @@ use super::driver::Driver;
 use super::errors::{Step, StepError};
 use super::limits::{in_time, reply_limit};
 use super::{Database, request, sql};
-use crate::backoff::Backoff;
-use crate::clock::{self, Moment};
 use crate::error::LockError;
 use crate::guard::{HeldLock, KeyHold};
 use crate::options::{Mode, SHORTEST_LEASE};
+use crate::os::backoff::Backoff;
+use crate::os::clock::{self, Moment};
 use crate::schema::row::RowId;
 use crate::telemetry::Event;
 

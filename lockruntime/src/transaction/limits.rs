@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use super::driver::{Driver, DriverError};
-use crate::clock;
 use crate::error::BackendErrorKind;
 use crate::guard::HeldLock;
+use crate::os::clock;
 
 /// The limit for work without a lock, and the longest one for work with a lock.
 pub(super) const LONGEST_REPLY: Duration = Duration::from_secs(30);

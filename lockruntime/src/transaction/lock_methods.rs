@@ -9,7 +9,7 @@ impl HeldLock {
     /// Runs `function` in a transaction that this lock fences.
     ///
     /// No other transaction for the lock's keys runs at the same time, and this one can't commit
-    /// after a later holder has committed. See the [guide](crate::guide::transaction).
+    /// after a later holder has committed. See the [guide](crate::guide::within#letting-the-library-open-the-transaction).
     ///
     /// `Ok` commits, while `Err` or a panic rolls back. If the lock ends, `function` is cancelled
     /// and the transaction rolls back, regardless of `on_lost`. Transactions on the same lock run

@@ -1,7 +1,7 @@
 //! PostgreSQL transactions fenced by a lock, which commit a function's writes, fencing token and
 //! result atomically.
 //!
-//! The [guide](crate::guide::transaction) shows how to use them. If your code opens the transaction
+//! The [guide](crate::guide::within#letting-the-library-open-the-transaction) shows how to use them. If your code opens the transaction
 //! itself, see [`within`](crate::within).
 //!
 //! # Algorithm

@@ -9,9 +9,9 @@ use super::outcome::{Progress, TxOutcome};
 use crate::call::durability;
 use crate::call::nesting;
 use crate::call::once::{self, Format};
-use crate::clock;
 use crate::error::LockError;
 use crate::guard::HeldLock;
+use crate::os::clock;
 use crate::stored::{OnceCall, StoredResult};
 use crate::telemetry::Event;
 

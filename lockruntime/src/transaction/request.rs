@@ -9,8 +9,8 @@ use super::limits::LONGEST_REPLY;
 use super::outcome::{Progress, TxOutcome};
 use super::sql::{self, CommitRows, Request};
 use crate::call::nesting::BRIEFLY;
-use crate::clock;
 use crate::error::BackendError;
+use crate::os::clock;
 
 /// Returns the reply. `None` if there is none, or if it isn't a `T`.
 pub(super) async fn send<D: Driver, T: FromStr>(

@@ -9,8 +9,8 @@ use super::limits::reply_limit;
 use super::outcome::{Progress, TxOutcome};
 use super::sql::Statements;
 use super::{Database, request};
-use crate::clock;
 use crate::guard::HeldLock;
+use crate::os::clock;
 use crate::stored::StoredResult;
 
 /// Records the outcome, if it can be found. If it is overwritten, and the call has `once`, this returns the result that is stored by now:

@@ -12,7 +12,7 @@ use super::driver::{Connection, DriverError};
 use super::outcome::TxOutcome;
 use crate::error::BackendErrorKind;
 use crate::guard::HeldLock;
-use crate::identity;
+use crate::os::identity;
 use crate::schema::row::{RowId, interval};
 pub(super) use crate::schema::sqlstate::{ABORTED, NO_TRANSACTION, OTHER_TRANSACTION};
 use crate::stored::StoredResult;

@@ -7,8 +7,8 @@ use std::time::Duration;
 use super::driver::Driver;
 use super::request;
 use super::sql::{self, SessionInfo};
-use crate::clock::{self, Moment};
-use crate::mutex::lock;
+use crate::os::clock::{self, Moment};
+use crate::os::mutex::lock;
 
 /// The shortest time between two sweeps of a database.
 const INTERVAL: Duration = Duration::from_secs(60);

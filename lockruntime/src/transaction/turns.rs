@@ -11,10 +11,10 @@ use tokio::task;
 use crate::error::LockError;
 use crate::guard::HeldLock;
 use crate::key::LockKey;
-use crate::mutex::lock;
 use crate::options::{Mode, Sharing};
+use crate::os::mutex::lock;
 use crate::token::OwnerToken;
-use crate::{clock, telemetry};
+use crate::{os::clock, telemetry};
 
 type Turn = Arc<tokio::sync::Mutex<()>>;
 

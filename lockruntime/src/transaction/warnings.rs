@@ -5,7 +5,7 @@ use std::sync::Mutex;
 
 use super::sql::SessionInfo;
 use crate::acquisition::CallSpec;
-use crate::mutex::lock;
+use crate::os::mutex::lock;
 use crate::schema::row::UNNAMED;
 use crate::schema::script::reapply_command;
 use crate::schema::sqlstate::APPLY;

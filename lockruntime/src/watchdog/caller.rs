@@ -26,9 +26,9 @@ use crate::acquisition::{
     AcquirePoll, Acquisition, CallSpec, Input, ReleaseOutcome, Reminder, Request, watchdog_ended,
 };
 use crate::backend::{AcquireReply, BackendError, CallerConnection, Patience, Pending, Repeat};
-use crate::clock::{self, Moment};
 use crate::error::LockError;
 use crate::options::Mode;
+use crate::os::clock::{self, Moment};
 use crate::telemetry::Event;
 use crate::token::FencingToken;
 

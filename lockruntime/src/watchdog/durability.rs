@@ -13,7 +13,7 @@ use tokio::sync::watch;
 use super::Watchdog;
 use super::thread::Message;
 use crate::backend::{BackendError, BackendErrorKind};
-use crate::clock::{self, Moment};
+use crate::os::clock::{self, Moment};
 
 const REPEAT_AFTER_PROBLEM: Duration = Duration::from_secs(1);
 /// This is longer, because calls wait for each check, and one without an answer is slow.

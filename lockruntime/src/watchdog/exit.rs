@@ -40,9 +40,9 @@ use std::time::Duration;
 use super::loss_line;
 use super::shared::Shared;
 use super::table::hold_back_calls;
-use crate::clock::{self, Moment};
-use crate::identity::Origin;
-use crate::mutex::{lock, try_lock};
+use crate::os::clock::{self, Moment};
+use crate::os::identity::Origin;
+use crate::os::mutex::{lock, try_lock};
 use crate::telemetry;
 
 /// The limit for all managers together.

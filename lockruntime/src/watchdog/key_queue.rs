@@ -27,7 +27,7 @@ use std::time::Duration;
 
 use crate::acquisition::Acquisition;
 use crate::backend::HeartbeatReply;
-use crate::clock::Moment;
+use crate::os::clock::Moment;
 use crate::timing::Timing;
 use crate::token::OwnerToken;
 

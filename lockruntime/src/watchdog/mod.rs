@@ -52,10 +52,10 @@ use tokio::sync::{mpsc, oneshot};
 
 use crate::acquisition::{Acquisition, Effects, Input, Request, watchdog_ended};
 use crate::backend::{Backend, BackendError, BoxFuture};
-use crate::clock::{self, Moment};
 use crate::error::LockError;
-use crate::identity::Origin;
-use crate::mutex::lock;
+use crate::os::clock::{self, Moment};
+use crate::os::identity::Origin;
+use crate::os::mutex::lock;
 use crate::telemetry::{self, CallSite, Observer};
 use crate::timing::Timing;
 use crate::token::{OwnerToken, ProcessId};

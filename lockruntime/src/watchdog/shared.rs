@@ -15,7 +15,7 @@ use crate::backend::{
     AcquireRequest, AttemptEnd, Backend, CallerConnection, CallerConnections, Patience,
     ReleaseRequest, WithdrawRequest,
 };
-use crate::clock::{self, Moment};
+use crate::os::clock::{self, Moment};
 use crate::timing::Timing;
 use crate::token::OwnerToken;
 
@@ -43,7 +43,7 @@ pub(super) struct Shared {
     round_trip_raised: AtomicU64,
     /// Whether the storage has ever replied.
     pub(super) known: AtomicBool,
-    /// Counts tickets if the locks stay in this process. Otherwise tickets are random, see [`identity`](crate::identity).
+    /// Counts tickets if the locks stay in this process. Otherwise tickets are random, see [`identity`](crate::os::identity).
     tickets: Option<AtomicU64>,
     /// For the acquire requests of new calls.
     pub(super) acquiring: Windows,

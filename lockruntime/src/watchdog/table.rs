@@ -23,9 +23,9 @@ use super::key_queue::KeyQueue;
 use super::withdrawn::WithdrawnTickets;
 use crate::acquisition::{Acquisition, Effects, ExitState, Input, QueueChange};
 use crate::backend::HeartbeatReply;
-use crate::clock::Moment;
-use crate::identity::ProcessFlag;
-use crate::mutex::{lock, try_lock};
+use crate::os::clock::Moment;
+use crate::os::identity::ProcessFlag;
+use crate::os::mutex::{lock, try_lock};
 use crate::timing::Timing;
 use crate::token::{ByToken, OwnerToken};
 

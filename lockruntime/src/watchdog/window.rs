@@ -19,7 +19,7 @@ use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::task::coop::unconstrained;
 
 use crate::backend::{BackendError, BackendErrorKind, BoxFuture};
-use crate::clock::{self, Moment};
+use crate::os::clock::{self, Moment};
 use crate::timing::{SLOW_ROUND_TRIP, transfer_time};
 
 const SMALLEST: usize = 32;

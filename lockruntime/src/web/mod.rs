@@ -109,4 +109,4 @@ pub use run_to_end::{RunToEnd, RunToEndService};
 
 #[cfg(doc)]
 use crate::error::LockError;
-pub use crate::signal::shutdown_signal;
+pub use crate::os::signal::shutdown_signal;

@@ -39,7 +39,7 @@ use crate::telemetry::in_current_span;
 /// shutdown doesn't wait for a handler without a client, but `serve` does, even if the function
 /// names another manager. With actix-web, wrap the whole `App`, because `serve` only knows the
 /// requests that pass this layer. `max_hold`, a lost lock and the end of its own manager's
-/// [shutdown](crate::guide::shutdown) still cancel a function.
+/// [shutdown](crate::guide::cancellation#shutting-down-a-service) still cancel a function.
 ///
 /// **Put this layer outside all others except timeouts**; see [the order of
 /// layers](crate::guide::idempotency#the-order-of-layers). In its new task, the handler keeps its

@@ -25,7 +25,7 @@ use tokio_postgres::types::Type;
 
 use super::clients::tokio_postgres_0_7::{fetch, read_reply};
 use super::{DriverError, LockStatement, Reply, TransactionClient};
-use crate::mutex::lock;
+use crate::os::mutex::lock;
 use crate::transaction::drivers::tokio_postgres::failed;
 
 impl TransactionClient for &Transaction<'_> {

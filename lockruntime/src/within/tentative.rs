@@ -17,7 +17,7 @@
 use std::collections::BTreeMap;
 use std::sync::Mutex;
 
-use crate::mutex::lock;
+use crate::os::mutex::lock;
 use crate::token::OwnerToken;
 
 static CLAIMS: Mutex<BTreeMap<OwnerToken, State>> = Mutex::new(BTreeMap::new());

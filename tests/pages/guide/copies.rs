@@ -6,6 +6,10 @@ use tests::page::Page;
 fn the_code_of_background_is_tested() {
     Page::read("lockruntime/src/docs/guide/background.md")
         .file("tests/pages/guide/services/worker.rs")
+        .skip_block("job:report:<day>")
+        .file("tests/pages/guide/code/batch.rs")
+        .file("tests/deploys/flags.rs")
+        .file("tests/deploys/term_tasks.rs")
         .assert_same();
 }
 
@@ -76,15 +80,6 @@ fn the_code_of_idempotency_is_tested() {
 }
 
 #[test]
-fn the_code_of_jobs_is_tested() {
-    Page::read("lockruntime/src/docs/guide/jobs.md")
-        .skip_block("job:report:<day>")
-        .file("tests/pages/guide/services/worker.rs")
-        .file("tests/pages/guide/code/batch.rs")
-        .assert_same();
-}
-
-#[test]
 fn the_code_of_key_changes_is_tested() {
     Page::read("lockruntime/src/docs/guide/key_changes.md")
         .file("tests/deploys/changes/plain.rs")
@@ -100,17 +95,8 @@ fn the_code_of_key_changes_is_tested() {
 }
 
 #[test]
-fn the_code_of_leaders_is_tested() {
-    Page::read("lockruntime/src/docs/guide/leaders.md")
-        .file("tests/pages/guide/services/worker.rs")
-        .file("tests/deploys/flags.rs")
-        .file("tests/deploys/term_tasks.rs")
-        .assert_same();
-}
-
-#[test]
-fn the_code_of_outcomes_is_tested() {
-    Page::read("lockruntime/src/docs/guide/outcomes.md")
+fn the_code_of_once_is_tested() {
+    Page::read("lockruntime/src/docs/guide/once.md")
         .file("examples/boletos/reconcile.rs")
         .excerpt("examples/boletos/axum_main.rs", "tokio::spawn(", 1)
         .excerpt("examples/boletos/actix_main.rs", "tokio::spawn(", 1)
@@ -136,8 +122,8 @@ fn the_code_of_payments_is_tested() {
 }
 
 #[test]
-fn the_code_of_shutdown_is_tested() {
-    Page::read("lockruntime/src/docs/guide/shutdown.md")
+fn the_code_of_cancellation_is_tested() {
+    Page::read("lockruntime/src/docs/guide/cancellation.md")
         .file("tests/deploys/serve.rs")
         .assert_same();
 }
@@ -146,15 +132,6 @@ fn the_code_of_shutdown_is_tested() {
 fn the_code_of_testing_is_tested() {
     Page::read("lockruntime/src/docs/testing.md")
         .file("tests/pages/guide/snippets.rs")
-        .assert_same();
-}
-
-#[test]
-fn the_code_of_transaction_is_tested() {
-    Page::read("lockruntime/src/docs/guide/transaction.md")
-        .file("tests/pages/guide/code/with_sqlx.rs")
-        .file("tests/pages/guide/code/with_deadpool.rs")
-        .file("tests/pages/guide/code/with_diesel.rs")
         .assert_same();
 }
 
@@ -175,6 +152,9 @@ fn the_code_of_within_is_tested() {
         .file("tests/pages/guide/services/within.rs")
         .file("tests/pages/guide/services/within_after_readme.rs")
         .file("tests/pages/guide/services/payments/mod.rs")
+        .file("tests/pages/guide/code/with_sqlx.rs")
+        .file("tests/pages/guide/code/with_deadpool.rs")
+        .file("tests/pages/guide/code/with_diesel.rs")
         .assert_same();
 }
 
@@ -187,7 +167,7 @@ fn the_code_inside_sentences_is_tested() {
             "users::sign_up(name).await.map_err(to_status)?",
         ),
         (
-            include_str!("../../../lockruntime/src/docs/guide/leaders.md"),
+            include_str!("../../../lockruntime/src/docs/guide/background.md"),
             include_str!("services/worker.rs"),
             ".run(|lock| poll_feed(lock.fencing_token()))",
         ),

@@ -4,7 +4,7 @@ use sqlx::{AssertSqlSafe, PgPool};
 
 use crate::bank::Bank;
 
-const GUIDE: &str = include_str!("../../../lockruntime/src/docs/guide/fencing.md");
+const GUIDE: &str = include_str!("../../../lockruntime/src/docs/guide/guards.md");
 
 /// The guide's block of SQL that begins with these words.
 fn statement(start: &str) -> AssertSqlSafe<&'static str> {

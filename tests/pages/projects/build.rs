@@ -28,10 +28,10 @@ fn write_actix_service() -> Result<()> {
 fn write_axum_service() -> Result<()> {
     write_payment(&["pub struct Bank", "fn find_charge"])?;
     write("routes.rs", &copy("payments", &["impl IntoResponse"])?)?;
-    write("reconcile.rs", &copy("outcomes", &["fn run_job"])?)?;
+    write("reconcile.rs", &copy("once", &["fn run_job"])?)?;
     let main = copy("payments", &["axum::serve"])?;
     let (before, after) = main.split_once("let layer").ok_or("no line has `layer`")?;
-    let spawn = copy("outcomes", &["tokio::spawn"])?;
+    let spawn = copy("once", &["tokio::spawn"])?;
     let main = format!("mod reconcile;\n{before}{spawn}let layer{after}");
     write("main.rs", &main)
 }

@@ -1,4 +1,4 @@
-//! Follows "Bringing results back" in `operating.md`, with clients that retry at once. The order
+//! Follows "Bringing results back" in `recovery.md`, with clients that retry at once. The order
 //! of the steps and their `lockctl` commands come from the page.
 
 use std::future::pending;
@@ -12,7 +12,7 @@ use tokio::task::JoinSet;
 
 use super::Site;
 
-const PAGE: &str = include_str!("../../../lockruntime/src/docs/operating.md");
+const PAGE: &str = include_str!("../../../lockruntime/src/docs/recovery.md");
 pub(super) const STOP: &str = "Stop your service";
 const PREPARE: &str = "Prepare the backend";
 pub(super) const COPY: &str = "Copy from every source";

@@ -1,5 +1,5 @@
 //! The steps that need no outage, while two instances pay: "Moving or restoring the backend" in
-//! `operating.md`, and the way back from an unused server in `two_masters.md`.
+//! `recovery.md`, and its way back from an unused server.
 
 use std::collections::HashSet;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};

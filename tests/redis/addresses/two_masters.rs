@@ -1,4 +1,4 @@
-//! Follows `two_masters.md` in the order of its headings, with clients that retry at once.
+//! Follows the steps for two masters in `recovery.md` in their order, with clients that retry at once.
 
 use tests::RedisServer;
 use tests::wire::{APP, ENVIRONMENT};
@@ -9,12 +9,17 @@ use super::recovery::{
 };
 use super::{Site, builder};
 
-const PAGE: &str = include_str!("../../../lockruntime/src/docs/two_masters.md");
+const PAGE: &str = include_str!("../../../lockruntime/src/docs/recovery.md");
 
-/// Returns the titles of the page's steps, with the runbook's in place of the one that leads there.
+/// Returns the titles of the page's steps, with those of "Bringing results back" in place of the
+/// one that leads there.
 fn read_steps() -> Vec<&'static str> {
     let mut steps = Vec::new();
-    for section in PAGE.split("\n## ").skip(1) {
+    let (_, rest) = PAGE
+        .split_once("\n## The name leads to another master")
+        .unwrap();
+    let procedure = rest.split("\n## ").next().unwrap();
+    for section in procedure.split("\n### ").skip(1) {
         if section.contains("Follow [Bringing results back]") {
             steps.extend(recovery::read_steps());
         } else {

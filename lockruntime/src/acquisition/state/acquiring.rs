@@ -9,10 +9,10 @@ use crate::acquisition::leaving::Cleanup;
 use crate::acquisition::long_wait::LongWait;
 use crate::acquisition::{Request, times_out};
 use crate::backend::{AcquireReply, Acquired, BackendError, BackendErrorKind, Patience};
-use crate::backoff::Backoff;
-use crate::clock::Moment;
 use crate::error::LockError;
 use crate::options::Mode;
+use crate::os::backoff::Backoff;
+use crate::os::clock::Moment;
 
 /// The shortest pause between two requests of one ticket.
 const SHORTEST_PAUSE: Duration = Duration::from_millis(5);

@@ -9,8 +9,8 @@ use crate::acquisition::lease::Lease;
 use crate::acquisition::leaving::Cleanup;
 use crate::acquisition::renewals::Renewals;
 use crate::backend::{BackendError, BackendErrorKind, Handoff};
-use crate::clock::Moment;
 use crate::error::LossReason;
+use crate::os::clock::Moment;
 use crate::timing::TOLERATED_AGE;
 use crate::token::FencingToken;
 

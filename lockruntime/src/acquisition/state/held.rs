@@ -3,8 +3,8 @@
 use super::{Phase, Step};
 use crate::acquisition::effects::PendingEvent;
 use crate::backend::{BackendError, BackendErrorKind, Renewed};
-use crate::clock::Moment;
 use crate::error::LossReason;
+use crate::os::clock::Moment;
 use crate::token::FencingToken;
 
 impl Step<'_> {

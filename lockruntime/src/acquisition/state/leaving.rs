@@ -6,8 +6,8 @@ use crate::acquisition::delivery::Delivery;
 use crate::acquisition::effects::PendingEvent;
 use crate::acquisition::leaving::{Cleanup, Leaving};
 use crate::backend::{BackendError, Patience, Released, Withdrawn};
-use crate::clock::Moment;
 use crate::error::LossReason;
+use crate::os::clock::Moment;
 use crate::stored::{AttemptEnd, LARGE_RESULT};
 
 impl Step<'_> {

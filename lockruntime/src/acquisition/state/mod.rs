@@ -23,8 +23,8 @@ use super::{
 use crate::acquisition::lease::Lease;
 use crate::acquisition::long_wait::LongWait;
 use crate::backend::{BackendError, BackendErrorKind};
-use crate::clock::Moment;
 use crate::error::{LockError, LossReason};
+use crate::os::clock::Moment;
 use crate::stored::AttemptEnd;
 use crate::telemetry::Stuck;
 use crate::timing::Timing;

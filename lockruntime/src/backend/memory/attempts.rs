@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::backend::{AcquireRequest, StoredResult};
-use crate::clock::Moment;
+use crate::os::clock::Moment;
 use crate::token::OwnerToken;
 
 /// How many marks a lock has at most, as on a server.

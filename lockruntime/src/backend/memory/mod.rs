@@ -18,8 +18,8 @@ use super::{
     InterruptedList, Inventory, Listing, Notifier, Pending, ReleaseRequest, Released, RenewRequest,
     Renewed, Replies, Snapshot, WithdrawRequest, Withdrawn,
 };
-use crate::clock;
-use crate::mutex::lock;
+use crate::os::clock;
+use crate::os::mutex::lock;
 pub(crate) use store::Store;
 
 /// An in-memory backend, whose locks only work within one process.

@@ -20,8 +20,8 @@ use crate::backend::{
     Held, Holder, InterruptedKey, Listed, Listing, LockState, Notifier, ReleaseRequest, Released,
     RenewRequest, Renewed, Snapshot, WaitingTicket, WithdrawRequest,
 };
-use crate::clock::{self, Moment};
 use crate::options::{Mode, Sharing};
+use crate::os::clock::{self, Moment};
 use crate::token::{ByToken, FencingToken, OwnerToken, ProcessId};
 
 /// How many dead tickets one request removes at most, so that no request takes long.

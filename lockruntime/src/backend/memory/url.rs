@@ -2,7 +2,7 @@
 
 use super::MemoryBackend;
 use crate::error::ConfigError;
-use crate::lock_url::{self, LockUrl};
+use crate::net::lock_url::{self, LockUrl};
 
 impl MemoryBackend {
     pub(crate) fn from_url(url: &LockUrl) -> Result<Self, ConfigError> {

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use super::value::{Row, Value, odd};
-use crate::clock::{self, Moment};
 use crate::error::BackendError;
+use crate::os::clock::{self, Moment};
 
 /// It looks as the role that has logged in, because a role that was set doesn't see that one's statements. The function shows them even
 /// if the view `pg_stat_activity` is revoked.

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use futures_util::stream::{FuturesUnordered, StreamExt};
 
-use crate::clock;
+use crate::os::clock;
 
 /// How long an address is tried alone, as RFC 8305 recommends. The order counts, because `pg_hba.conf` may only know the first.
 const HEAD_START: Duration = Duration::from_millis(250);

@@ -13,13 +13,13 @@ use super::login::{CHECK_PROXY, Refusal, Server};
 use super::tls;
 use super::url::Location;
 use crate::backend::patience;
-use crate::clock;
-use crate::credentials::{CredentialsSource, NoCredentials, Supplied, Supplier};
 use crate::error::{BackendError, BackendErrorKind as Kind, ConfigError};
 use crate::health::Finding;
-use crate::mutex::lock;
-use crate::resolver::Resolver;
-use crate::tls::TlsSettings;
+use crate::net::credentials::{CredentialsSource, NoCredentials, Supplied, Supplier};
+use crate::net::tls::TlsSettings;
+use crate::os::clock;
+use crate::os::mutex::lock;
+use crate::os::resolver::Resolver;
 
 const GREETING: &str = "
     SELECT current_user::text AS role, current_setting('server_version_num')::bigint AS version,

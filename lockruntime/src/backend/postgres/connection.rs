@@ -13,8 +13,8 @@ use tokio_postgres::{AsyncMessage, Client, Notification};
 
 use super::failure::{Failure, Peer};
 use super::value::{Row, Value, odd};
-use crate::clock;
 use crate::error::{BackendError, BackendErrorKind};
+use crate::os::clock;
 
 /// A condition for each statement that commits durably. It is always true. Only a warning says that the wait for a replica was
 /// cancelled, and the role's `client_min_messages` could hide that.

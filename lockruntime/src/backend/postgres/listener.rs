@@ -15,10 +15,10 @@ use super::connection::Connection;
 use super::pool::{IDLE_CHECKS, Pool};
 use super::value::{Row, Value, id};
 use crate::backend::{Handoff, Notifier};
-use crate::backoff::Backoff;
-use crate::clock;
 use crate::error::BackendError;
 use crate::health::Finding;
+use crate::os::backoff::Backoff;
+use crate::os::clock;
 use crate::token::{FencingToken, OwnerToken};
 
 /// How long a statement may take.

@@ -15,15 +15,15 @@ use super::connection::Connection;
 use super::failure::{self, Peer};
 use super::tls::{self, Done, OTHER_PROTOCOL, Secured, Wishes};
 use super::url::{EXAMPLE, Host};
-use crate::clock::{self, Moment};
-use crate::credentials::{PERCENT, without_secret};
 use crate::error::{BackendError, BackendErrorKind as Kind, ConfigError};
 use crate::health::Finding;
-use crate::lock_url::slipped;
-use crate::mutex::lock;
-use crate::resolver::{Resolver, SlowLookup};
+use crate::net::credentials::{PERCENT, without_secret};
+use crate::net::lock_url::slipped;
+use crate::net::tls::{Scrutiny, Tls, Trust, refusal};
+use crate::os::clock::{self, Moment};
+use crate::os::mutex::lock;
+use crate::os::resolver::{Resolver, SlowLookup};
 use crate::telemetry::{self, Event};
-use crate::tls::{Scrutiny, Tls, Trust, refusal};
 
 /// A proxy accepts a connection even if it expects HTTP, or if its server is down.
 pub(super) const CHECK_PROXY: &str = "check the address, and that any proxy in front of the server \

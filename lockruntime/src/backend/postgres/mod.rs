@@ -86,11 +86,11 @@ use super::{
     ReleaseRequest, Released, RenewRequest, Renewed, Replaced, Replacement, Replies, ServerInfo,
     Snapshot, WithdrawRequest, Withdrawn,
 };
-use crate::credentials::CredentialsSource;
 use crate::error::ConfigError;
 use crate::health::Health;
-use crate::lock_url::LockUrl;
-use crate::tls::TlsSettings;
+use crate::net::credentials::CredentialsSource;
+use crate::net::lock_url::LockUrl;
+use crate::net::tls::TlsSettings;
 use connect::Connector;
 use listener::{Listener, Route};
 pub use migrate::migrate;

@@ -9,7 +9,7 @@ use tokio::sync::oneshot;
 
 use super::failure::Failure;
 use super::value::{Id, Row, Value};
-use crate::clock::Moment;
+use crate::os::clock::Moment;
 
 /// Each key takes an advisory lock, and by default the server has room for 64 locks per connection.
 const MOST_REQUESTS: usize = 64;

@@ -10,9 +10,9 @@ use super::interrupted;
 use super::pool::Pool;
 use super::value::Value;
 use crate::backend::Notifier;
-use crate::clock;
 use crate::error::BackendError;
 use crate::health::Finding;
+use crate::os::clock;
 
 const INTERVAL: Duration = Duration::from_secs(60);
 /// How many keys one statement deletes. Each takes an advisory lock.

@@ -14,7 +14,7 @@ use tokio_postgres::tls::{ChannelBinding, TlsConnect, TlsStream};
 use super::url::{SslMode, TlsParameters};
 use super::variables;
 use crate::error::ConfigError;
-use crate::tls::{Certificate, Scrutiny, TlsFiles, TlsSettings, Trust};
+use crate::net::tls::{Certificate, Scrutiny, TlsFiles, TlsSettings, Trust};
 
 pub(super) const OTHER_PROTOCOL: &str = "the reply isn't in the PostgreSQL protocol";
 

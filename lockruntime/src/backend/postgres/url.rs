@@ -10,7 +10,7 @@ use tokio_postgres::config::ChannelBinding;
 
 use super::parameters::{self, KNOWN};
 use crate::error::ConfigError;
-use crate::lock_url::{LockUrl, number, slipped, unknown_parameter, url_alone};
+use crate::net::lock_url::{LockUrl, number, slipped, unknown_parameter, url_alone};
 
 pub(super) const EXAMPLE: &str = "postgres://user:password@host:5432/database";
 

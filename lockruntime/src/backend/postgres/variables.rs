@@ -3,7 +3,7 @@
 
 use super::url::{SslMode, TlsParameters, ssl_mode};
 use crate::error::ConfigError;
-use crate::lock_url::unquoted;
+use crate::net::lock_url::unquoted;
 
 /// An empty variable counts as unset. One that isn't UTF-8 is kept, so that it is refused.
 pub(super) fn read(name: &str) -> Option<String> {

@@ -6,8 +6,8 @@ use super::connect::Connection;
 use super::record;
 use super::text::Text;
 use crate::backend::{AcquireRequest, ReleaseRequest, WithdrawRequest};
-use crate::clock::millis_up;
 use crate::options::Mode;
+use crate::os::clock::millis_up;
 use crate::token::{Digits, OwnerToken};
 
 pub(super) fn number(number: impl itoa::Integer, command: &mut Cmd) {

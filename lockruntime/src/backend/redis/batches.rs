@@ -17,7 +17,7 @@ use crate::backend::{
     BackendError, BackendErrorKind, HeartbeatReply, HeartbeatRequest, RenewRequest, Renewed,
     Replies,
 };
-use crate::clock::{self, millis_up};
+use crate::os::clock::{self, millis_up};
 
 /// The largest batch for one call. The server can't do anything else meanwhile.
 const MANY: usize = 100;

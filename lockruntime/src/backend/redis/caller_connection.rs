@@ -13,7 +13,7 @@ use crate::backend::{
     AcquireReply, AcquireRequest, Acquired, BackendError, CallerConnection, CallerConnections,
     FindConnection, Pending, ReleaseRequest, Released, Repeat,
 };
-use crate::clock::{self, Moment, millis_up};
+use crate::os::clock::{self, Moment, millis_up};
 use crate::token::FencingToken;
 
 struct RedisCallerConnections {

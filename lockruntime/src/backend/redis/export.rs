@@ -16,8 +16,8 @@ use super::script::Script;
 use super::{CONNECT_LIMIT, RedisShared, info, keys, reply, script_texts, server_info};
 use crate::backend::export::{Content, Entry, Export, Exported, Server, split_by_size};
 use crate::backend::{BackendError, Listing};
-use crate::clock;
 use crate::health::Finding;
+use crate::os::clock;
 use crate::stored::LARGE_RESULT;
 
 /// How many keys are collected before they are read.

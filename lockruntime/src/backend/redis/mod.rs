@@ -51,9 +51,9 @@ use super::{
     Listing, Notifier, ReleaseRequest, Released, RenewRequest, Renewed, Replaced, Replacement,
     Replies, ServerInfo, Snapshot, WithdrawRequest, Withdrawn,
 };
-use crate::clock::{self, Moment, millis_up};
 use crate::health::Health;
 use crate::options::Sharing;
+use crate::os::clock::{self, Moment, millis_up};
 use connect::{Connection, Route, Topology};
 #[cfg(feature = "quorum")]
 pub(crate) use node::{CopyReply, Node, NodeReply, Removal, RemoveLock, RemovePlace};

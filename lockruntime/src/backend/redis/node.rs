@@ -15,7 +15,7 @@ use super::{
 };
 use crate::backend::patience::MinWait;
 use crate::backend::{AcquireRequest, Backend, BackendError, Renewed};
-use crate::clock::{self, Moment, millis_up};
+use crate::os::clock::{self, Moment, millis_up};
 use crate::token::{FencingToken, OwnerToken};
 
 /// One Redis of a quorum. Heartbeats, renewals and the requests of operators work like on a single Redis.

@@ -11,7 +11,7 @@ use super::{NoReply, RedisShared, arguments, keys, reply, script_texts};
 use crate::backend::{
     AcquireRequest, AttemptEnd, BackendError, ReleaseRequest, Replaced, Replacement,
 };
-use crate::clock::millis_up;
+use crate::os::clock::millis_up;
 use crate::stored::{LARGE_RESULT, LARGEST_VALUE};
 
 /// How many bytes of large results may be on their way at once; a larger one goes alone. Redis closes a connection with a subscription if

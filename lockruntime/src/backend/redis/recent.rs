@@ -35,8 +35,8 @@ use tokio::sync::Notify;
 
 use super::connect::Liveness;
 use crate::backend::{ReleaseRequest, WithdrawRequest};
-use crate::clock::{self, Moment};
-use crate::mutex::lock;
+use crate::os::clock::{self, Moment};
+use crate::os::mutex::lock;
 
 /// How far back releases are repeated, from the last one that a master has confirmed. A master that
 /// is replaced by hand confirms releases until a sentinel demotes it.

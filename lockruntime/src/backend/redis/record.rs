@@ -10,8 +10,8 @@ use serde_json::Value;
 
 use super::text::Text;
 use crate::backend::{AcquireRequest, Held, Holder, RECORD_VERSION};
-use crate::clock::millis_up;
 use crate::options::Sharing;
+use crate::os::clock::millis_up;
 use crate::token::{FencingToken, OwnerToken};
 
 /// The rest of the record after the token, beginning with the comma.

@@ -6,7 +6,7 @@ use super::connect::Connection;
 use super::script::{Script, Scripts};
 use super::{keys, record};
 use crate::backend::RenewRequest;
-use crate::clock::millis_up;
+use crate::os::clock::millis_up;
 
 /// A request with its script.
 pub(super) struct Renewal<'a> {

@@ -13,7 +13,7 @@ use super::recent::{RecentRelease, Repetition};
 use crate::backend::{
     BackendError, Notification, Notifier, Patience, ReleaseRequest, Released, WithdrawRequest,
 };
-use crate::clock;
+use crate::os::clock;
 use crate::timing::transfer_time;
 
 /// How many requests a master gets at the same time, unless it refuses them.

@@ -11,7 +11,7 @@ use super::renewal::Renewal;
 use super::reply;
 use super::script::Script;
 use crate::backend::{BackendError, BackendErrorKind, Handoff, Notification, Notifier, Renewed};
-use crate::clock::Moment;
+use crate::os::clock::Moment;
 use crate::token::FencingToken;
 
 /// How many replicas must have a grant.

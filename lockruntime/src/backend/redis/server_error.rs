@@ -1,6 +1,6 @@
 //! Classifies the errors of servers: those that pass by themselves, and those that somebody must fix.
 //!
-//! Only [`kind_of`] decides. Its tables come from the sources of Redis, Valkey, Envoy and twemproxy. `docs/server_replies.md` shows the
+//! Only [`kind_of`] decides. Its tables come from the sources of Redis, Valkey, Envoy and twemproxy. `docs/errors.md` shows the
 //! same tables, and what each kind of call does then.
 //!
 //! The first match counts:
@@ -23,7 +23,7 @@ use crate::backend::BackendErrorKind::{
     self, Foreign, NoQuorum, NotReady, NotReplicated, OutOfMemory, Permission, Protocol, ReadOnly,
     Timeout, Tls, Unreachable, Unsupported,
 };
-use crate::credentials::PERCENT;
+use crate::net::credentials::PERCENT;
 
 /// The text of an error, its kind, and an explanation.
 type Row = (&'static str, BackendErrorKind, &'static str);
@@ -693,7 +693,7 @@ mod tests {
     /// The page has a row for each kind, and no error is there twice.
     #[test]
     fn the_docs_show_the_table() {
-        let page = include_str!("../../docs/server_replies.md");
+        let page = include_str!("../../docs/errors.md");
         let codes = CODES
             .iter()
             .map(|(code, kind, _)| (format!("`{code}`"), kind));

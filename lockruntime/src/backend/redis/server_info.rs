@@ -10,8 +10,8 @@ use super::info::{MEMORY, ROLE, VERSION};
 use super::{reply, scan, server_error};
 use crate::backend::CheckState::{Bad, Good, Unknown, Warning};
 use crate::backend::{BackendErrorKind, Listing, ServerInfo};
-use crate::clock;
 use crate::health::Finding;
+use crate::os::clock;
 
 const LIMIT: Duration = Duration::from_secs(1);
 /// A larger difference is a warning, because people compare times of different machines.

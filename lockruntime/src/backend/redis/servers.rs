@@ -14,11 +14,11 @@ use super::connect::Sentinels;
 use super::connect::{Endpoint, Source, Topology};
 use super::replicas::Replicas;
 use crate::backend::patience::MinWait;
-use crate::credentials::{CredentialsSource, Supplier};
 use crate::error::ConfigError;
-use crate::lock_url::slipped;
+use crate::net::credentials::{CredentialsSource, Supplier};
+use crate::net::lock_url::slipped;
 #[cfg(feature = "tls-no-provider")]
-use crate::tls::{TlsFiles, TlsSettings, Trust};
+use crate::net::tls::{TlsFiles, TlsSettings, Trust};
 
 /// Servers, each with its own URL `redis://user:password@host:port/database`.
 pub(crate) struct Servers {

@@ -9,8 +9,8 @@ use crate::backend::{
     Holder, Patience, ReleaseRequest, Released, RenewRequest, Renewed, Replies, WithdrawRequest,
 };
 use crate::health::Finding;
-use crate::mutex::lock;
 use crate::options::{Mode, Sharing};
+use crate::os::mutex::lock;
 use crate::token::{OwnerToken, ProcessId};
 
 /// The timeout of each request.

@@ -13,11 +13,11 @@ use super::quorum::QuorumBackend;
 use super::servers::Servers;
 use crate::backend::Backend;
 use crate::backend::patience::MinWait;
-use crate::credentials::CredentialsSource;
 use crate::error::ConfigError;
-use crate::lock_url::{self, LockUrl, number, slipped};
+use crate::net::credentials::CredentialsSource;
+use crate::net::lock_url::{self, LockUrl, number, slipped};
 #[cfg(feature = "tls-no-provider")]
-use crate::tls::{TlsFiles, TlsSettings};
+use crate::net::tls::{TlsFiles, TlsSettings};
 
 /// What the application sets beside the URL.
 #[derive(Default)]

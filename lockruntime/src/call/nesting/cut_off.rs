@@ -8,9 +8,9 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use super::ChainEntry;
 use crate::acquisition::CallSpec;
-use crate::clock;
 use crate::error::LossReason;
 use crate::guard::KeyHold;
+use crate::os::clock;
 use crate::telemetry::CutOff;
 
 /// While a call waits for its transaction, there is no function to cut off, and so no line.

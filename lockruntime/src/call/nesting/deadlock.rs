@@ -7,9 +7,9 @@ use std::sync::Arc;
 
 use super::callers::callers;
 use crate::acquisition::{Acquisition, CallSpec, Input, Reminder};
-use crate::clock;
 use crate::guard::KeyHold;
 use crate::options::Mode;
+use crate::os::clock;
 use crate::telemetry::NestedWait;
 use crate::watchdog::Watchdog;
 

@@ -17,10 +17,10 @@ use futures_util::future::join_all;
 use super::ChainEntry;
 use super::callers::callers;
 use crate::backend::BoxFuture;
-use crate::clock;
 use crate::error::{BackendError, LockError};
 use crate::guard::LockGuard;
-use crate::mutex::lock;
+use crate::os::clock;
+use crate::os::mutex::lock;
 
 /// How long a call waits for such work at most.
 pub(crate) const BRIEFLY: Duration = Duration::from_secs(2);

@@ -43,10 +43,10 @@ use tokio::task;
 
 use crate::acquisition::CallSpec;
 use crate::call::run_to_end;
-use crate::clock::{self, Moment};
 use crate::error::{LockError, LossReason};
 use crate::guard::{HeldLock, KeyHold};
 use crate::options::{Mode, Sharing};
+use crate::os::clock::{self, Moment};
 use crate::token::FencingToken;
 use crate::watchdog::Watchdog;
 pub(crate) use callers::{as_part, failed, interrupted, is_inner, marked_calls, marked_layers};

@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex};
 use tokio::sync::{OwnedRwLockReadGuard, OwnedRwLockWriteGuard, RwLock};
 
 use crate::guard::KeyHold;
-use crate::mutex::lock;
+use crate::os::mutex::lock;
 
 /// The turn of one nested call. Dropping it ends the turn.
 pub(crate) struct NestedPermit {

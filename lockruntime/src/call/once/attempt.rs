@@ -5,8 +5,8 @@ use std::sync::Arc;
 use crate::acquisition::Acquisition;
 use crate::call::nesting;
 use crate::call::run_to_end::{self, RunningOnce};
-use crate::clock;
 use crate::error::{LockError, LossReason};
+use crate::os::clock;
 use crate::stored::{AttemptEnd, OnceCall};
 use crate::telemetry::{CutOff, Event};
 

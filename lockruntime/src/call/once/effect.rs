@@ -8,8 +8,8 @@ use std::panic::Location;
 use std::sync::{Arc, Mutex};
 
 use crate::call::nesting;
-use crate::mutex::lock;
 use crate::options::OnInterrupted;
+use crate::os::mutex::lock;
 use crate::stored::OnceCall;
 use crate::telemetry;
 
@@ -28,7 +28,7 @@ use crate::telemetry;
 /// The effect belongs to the innermost running function that has a mark, so you can call this in a
 /// helper, or in a handler behind `web::IdempotencyKeys`. Wrap a spawned task in
 /// [`scope`](crate::LockManager::scope), or start the effect before you spawn it. Without such a
-/// function, this only logs a warning. See [`guide::outcomes`](crate::guide::outcomes).
+/// function, this only logs a warning. See [`guide::once`](crate::guide::once#unknown-outcomes).
 ///
 /// # Examples
 ///
@@ -130,7 +130,7 @@ fn warn_once(site: &'static Location<'static>) {
         telemetry::advise(&format!(
             "`start_effect` at {site} protects nothing, because no running function around it has \
              a mark. Call it in a function with `once` and without `within`, on a backend with \
-             marks, and wrap a spawned task in `LockManager::scope`; see `guide::outcomes`"
+             marks, and wrap a spawned task in `LockManager::scope`; see `guide::once`"
         ));
     }
 }

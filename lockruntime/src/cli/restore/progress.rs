@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use crate::cli::Screen;
-use crate::clock::{self, Moment};
+use crate::os::clock::{self, Moment};
 
 const INTERVAL: Duration = Duration::from_millis(200);
 

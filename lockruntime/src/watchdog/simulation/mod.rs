@@ -28,10 +28,10 @@ use crate::backend::{
     HeartbeatReply, HeartbeatRequest, Holder, Notification, Notifier, Patience, ReleaseRequest,
     Released, RenewRequest, WithdrawRequest, Withdrawn,
 };
-use crate::clock::Moment;
 use crate::error::LockError;
 use crate::key::LockKey;
 use crate::options::{Mode, OnInterrupted, OnLost, Sharing};
+use crate::os::clock::Moment;
 use crate::stored::{OnceCall, OnceOptions};
 use crate::timing::Timing;
 use crate::token::{OwnerToken, ProcessId};

@@ -1,8 +1,8 @@
 //! Counts the payments of the simulation: each run of a function with `once` that doesn't return an error.
 
 use crate::acquisition::Acquisition;
-use crate::clock::Moment;
 use crate::options::OnInterrupted;
+use crate::os::clock::Moment;
 use crate::token::OwnerToken;
 
 #[derive(Default)]

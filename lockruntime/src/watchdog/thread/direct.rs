@@ -11,7 +11,7 @@ use std::time::Duration;
 use super::{Message, Thread};
 use crate::acquisition::{Acquisition, Input};
 use crate::backend::{BoxFuture, CallerConnection};
-use crate::clock::{self, Moment};
+use crate::os::clock::{self, Moment};
 
 /// How often a late request is looked at.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);

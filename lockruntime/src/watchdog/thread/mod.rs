@@ -25,7 +25,7 @@ use crate::backend::{
     Backend, BackendError, BoxFuture, CallerConnection, Handoff, HeartbeatReply, Notification,
     Notifier, RenewRequest,
 };
-use crate::clock::{self, Moment};
+use crate::os::clock::{self, Moment};
 use crate::telemetry::{self, StuckCalls, StuckCounts};
 use shutdown::{BackendEnd, Shutdown};
 

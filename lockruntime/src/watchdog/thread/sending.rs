@@ -10,7 +10,7 @@ use crate::backend::{
     AcquireReply, Acquired, Backend, BackendError, BackendErrorKind, BoxFuture, HeartbeatRequest,
     RenewRequest, Replies,
 };
-use crate::clock::{self, Moment};
+use crate::os::clock::{self, Moment};
 use crate::stored::LARGE_RESULT;
 
 /// The largest batch of renewals or heartbeats, so that no batch keeps the server busy for long.

@@ -14,7 +14,7 @@ use tokio::sync::oneshot;
 
 use super::{Message, Thread};
 use crate::acquisition::Input;
-use crate::clock::{self, Moment};
+use crate::os::clock::{self, Moment};
 use crate::watchdog::table::TableState;
 
 /// How long the end waits for the backend's background work, and for stopped work to react.

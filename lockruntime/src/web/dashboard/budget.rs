@@ -7,7 +7,7 @@
 
 use std::time::Duration;
 
-use crate::clock::Moment;
+use crate::os::clock::Moment;
 
 /// Each scan is followed by a pause that is this many times as long, so scans take a tenth of the
 /// time.

@@ -15,8 +15,8 @@ use tokio::task::JoinHandle;
 use super::budget::{Budget, Scan};
 use super::seen::Seen;
 use crate::backend::{InterruptedList, Inventory, Listed, LockState, RenewalState};
-use crate::clock::{self, Moment};
 use crate::manager::LockManager;
+use crate::os::clock::{self, Moment};
 use crate::report::{self, explain};
 
 /// Pages share a list that is younger than this, and wait this long for a newer one.

@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 
 use crate::backend::{Listed, LockState, RenewalState};
 use crate::token::OwnerToken;
-use crate::{clock, report};
+use crate::{os::clock, report};
 
 /// How many ended locks are kept.
 const MAX_ENDED: usize = 20;

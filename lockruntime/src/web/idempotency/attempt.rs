@@ -12,13 +12,13 @@ use tokio::sync::oneshot;
 
 use super::fingerprint::Fingerprint;
 use super::{Settings, verdict};
-use crate::backoff::Backoff;
 use crate::call::once::{Responded, Storable, Written};
-use crate::clock;
 use crate::error::LockError;
 use crate::key::LockKey;
 use crate::manager::OnceRequest;
 use crate::options::Mode;
+use crate::os::backoff::Backoff;
+use crate::os::clock;
 use crate::telemetry::CallSite;
 use crate::web::response::{Accepted, Recordable, Recording, Replay, StoredResponse, record};
 

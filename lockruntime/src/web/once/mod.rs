@@ -18,7 +18,7 @@ use serde_json::{Error, Result};
 
 use super::response::{LARGEST_BODY, Recordable, Replay, StoredResponse, is_final_status, record};
 use crate::call::once::{Responded, Storable, StoredIn, Written};
-use crate::clock;
+use crate::os::clock;
 
 /// How long a body may take to end. The client gets nothing meanwhile, and the function keeps its lock.
 const LONGEST_BODY: Duration = Duration::from_secs(10);

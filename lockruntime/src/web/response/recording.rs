@@ -23,8 +23,8 @@ use tokio::sync::oneshot;
 
 use super::stored::to_text;
 use super::{Content, Head, Headers, Piece, Recordable, StoredResponse};
-use crate::clock;
-use crate::mutex::lock;
+use crate::os::clock;
+use crate::os::mutex::lock;
 
 /// How long a body is recorded after its client has left. A slow body without an end would otherwise keep its lock for ever.
 const WITHOUT_CLIENT: Duration = Duration::from_secs(30);

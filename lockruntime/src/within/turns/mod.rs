@@ -28,7 +28,7 @@ use tokio::sync::oneshot;
 
 use self::queue::{Arrival, Group, Queue};
 use super::sql::TxName;
-use crate::mutex::lock;
+use crate::os::mutex::lock;
 use crate::token::OwnerToken;
 
 /// Two managers with the same names share their gates, so this belongs to no manager.

@@ -7,13 +7,13 @@ use crate::program::Form;
 
 /// tokio rounds each timer up to a millisecond, and one event can pass through a few timers.
 pub(super) const TICK: u64 = 3;
-/// `release_timeout` in `time_limits.md`.
+/// `release_timeout` in `settings.md`.
 pub(super) const RELEASE_TIMEOUT: u64 = 1_000;
-/// `heartbeat` in `time_limits.md`.
+/// `heartbeat` in `settings.md`.
 pub(super) const HEARTBEAT: u64 = 500;
-/// "A dead waiter" in `time_limits.md`: for how long a ticket can count as alive.
+/// "A dead waiter" in `settings.md`: for how long a ticket can count as alive.
 pub(super) const PRESENCE: u64 = 2_500;
-/// "An acquire request's validity" in `time_limits.md`, which is how long a fault can linger.
+/// "An acquire request's validity" in `settings.md`, which is how long a fault can linger.
 pub(super) const REQUEST_VALIDITY: u64 = 5_000;
 /// At this delay, each reply arrives well within the timeouts of the shortest lease.
 pub(super) const HARMLESS_DELAY: u64 = 50;

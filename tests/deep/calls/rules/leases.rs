@@ -5,7 +5,7 @@ use super::facts::{HARMLESS_DELAY, HEARTBEAT, RELEASE_TIMEOUT, TICK};
 use crate::history::{Call, History, Outage};
 use crate::program::Fault;
 
-/// "A late reply" in `time_limits.md`. On the memory backend, a request fails after this long.
+/// "A late reply" in `settings.md`. On the memory backend, a request fails after this long.
 const LATE_REPLY: u64 = 500;
 
 impl Call {

@@ -12,7 +12,7 @@ rules! {
     EFFECT: "an `Err` after an effect leaves a mark",
         "guide/once.md" says "It returned `Err` after [`start_effect`]";
     INNER_EFFECT: "an `Err` after an inner function's effect leaves a mark",
-        "guide/outcomes.md" says "both keys get a mark";
+        "guide/once.md" says "both keys get a mark";
     INNER_CALL: "an `Err` after an interrupted inner call leaves a mark",
         "guide/once.md" says "It returned `Err` after an inner call";
     CAUSE: "a mark has a cause, and ends with a success or its TTL",

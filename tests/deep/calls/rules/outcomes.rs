@@ -14,7 +14,7 @@ rules! {
     CAUSE: "an error has the cause that it names",
         "guarantees.md" says "the function doesn't run, and the error says why";
     WHOLE_WAIT: "a call only times out after its `wait`",
-        "time_limits.md" says "How long a call waits in the queue";
+        "settings.md" says "How long a call waits in the queue";
     INNER: "`is_inner` says whether a function around the call had started",
         "../error/mod.rs" says "after the locked function that made it had started";
 }

@@ -9,19 +9,19 @@ use crate::history::{At, Call, Error, History, NEVER, Shutdown};
 
 rules! {
     BUDGET: "a shutdown keeps its budget",
-        "guide/shutdown.md" says "the longest time that the shutdown may take";
+        "guide/cancellation.md" says "the longest time that the shutdown may take";
     DRAIN: "no call is refused before the drain has ended",
-        "guide/shutdown.md" says "requests go on as usual";
+        "guide/cancellation.md" says "requests go on as usual";
     NO_NEW_WORK: "no new work starts after the drain",
-        "guide/shutdown.md" says "only started handlers go on";
+        "guide/cancellation.md" says "only started handlers go on";
     INNER_LOCKS: "a running function gets its inner locks during a shutdown",
-        "guide/shutdown.md" says "Running functions can take their inner locks";
+        "guide/cancellation.md" says "Running functions can take their inner locks";
     LATER_LOCKS: "a started handler gets its later locks during a shutdown",
-        "guide/shutdown.md" says "They get any further locks that they need";
+        "guide/cancellation.md" says "They get any further locks that they need";
     WAITS: "a shutdown waits for running functions",
-        "guide/shutdown.md" says "for any function that holds a lease";
+        "guide/cancellation.md" says "for any function that holds a lease";
     CANCELS: "a shutdown cancels the remaining functions",
-        "guide/shutdown.md" says "Functions are cancelled one second before the end";
+        "guide/cancellation.md" says "Functions are cancelled one second before the end";
     RUNS_TO_END: "a started handler isn't dropped",
         "guide/cancellation.md" says "finishes without its client";
 }

@@ -3,7 +3,7 @@
 #![allow(unexpected_cfgs, reason = "the file names a feature of the library")]
 
 #[allow(dead_code, unfulfilled_lint_expectations, reason = "the library uses other parts of the file")]
-#[path = "../../../../lockruntime/src/tls/certificate.rs"]
+#[path = "../../../../lockruntime/src/net/tls/certificate.rs"]
 mod certificate;
 
 use certificate::Certificate;

@@ -4,7 +4,7 @@ use lockruntime::distributed_lock;
 
 use super::{Failure, JobRun, bank};
 
-// Begin jobs.md
+// Begin background.md
 pub(super) async fn pay_all(run: &JobRun, due: &[u64]) -> Result<(), Failure> {
     use futures_util::{FutureExt, future::join_all};
 
@@ -37,4 +37,4 @@ pub(super) async fn pay_all(run: &JobRun, due: &[u64]) -> Result<(), Failure> {
 async fn pay_out(id: u64) -> Result<(), Failure> {
     bank::transfer(id, &format!("payout:{id}")).await // with the bank's idempotency key
 }
-// End jobs.md
+// End background.md

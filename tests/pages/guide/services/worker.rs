@@ -33,7 +33,7 @@ fn lease() -> Duration {
 }
 
 pub(crate) async fn schedule(locks: LockManager) {
-    // Begin jobs.md
+    // Begin background.md
     let worker = locks
         // On the page: .every("job:report", Duration::from_secs(15 * 60))
         .every("job:report", period())
@@ -44,7 +44,7 @@ pub(crate) async fn schedule(locks: LockManager) {
         // Not on the page:
         .lease(lease())
         .run(write_report);
-    // End jobs.md
+    // End background.md
     worker.await.unwrap();
 }
 
@@ -62,17 +62,17 @@ pub(crate) async fn lead_in_steps(locks: LockManager) {
 }
 
 pub(crate) async fn lead_in_terms(locks: LockManager, db: Db) {
-    // Begin leaders.md
+    // Begin background.md
     let worker = locks
         .leader("leader:feed")
         // Not on the page:
         .lease(lease())
         .run_term(move |term| read_feed(db.clone(), term));
-    // End leaders.md
+    // End background.md
     worker.await.unwrap();
 }
 
-// Begin leaders.md
+// Begin background.md
 async fn read_feed(db: Db, term: LeaderTerm) -> Result<(), Failure> {
     let limit = seconds(10);
     let mut feed = timeout(limit, Feed::subscribe()).await??; // dropped before the lock is released
@@ -85,7 +85,7 @@ async fn read_feed(db: Db, term: LeaderTerm) -> Result<(), Failure> {
         timeout(limit, db.store(event, term.fencing_token())).await??;
     }
 }
-// End leaders.md
+// End background.md
 
 // Begin consumers.md
 #[distributed_lock(

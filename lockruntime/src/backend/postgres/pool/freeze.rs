@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::clock;
+use crate::os::clock;
 
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
 /// A busy machine delays a check too, but rarely for this long.

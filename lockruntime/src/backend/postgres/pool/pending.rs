@@ -11,9 +11,9 @@ use crate::backend::Patience;
 use crate::backend::postgres::failure::Failure;
 use crate::backend::postgres::queue::{Job, Kind};
 use crate::backend::postgres::value::{Id, Row, Value, odd};
-use crate::clock::{self, Moment};
 use crate::error::BackendErrorKind;
-use crate::mutex::lock;
+use crate::os::clock::{self, Moment};
+use crate::os::mutex::lock;
 
 /// How one request waits for its reply.
 #[derive(Clone, Copy)]

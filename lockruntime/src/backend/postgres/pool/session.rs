@@ -14,9 +14,9 @@ use crate::backend::postgres::connection::{Connection, show_warnings};
 use crate::backend::postgres::failure::Failure;
 use crate::backend::postgres::queue::{Job, Kind};
 use crate::backend::postgres::value::{Row, Value};
-use crate::clock::{self, Moment};
 use crate::error::BackendErrorKind;
-use crate::mutex::lock;
+use crate::os::clock::{self, Moment};
+use crate::os::mutex::lock;
 use crate::stored::LARGE_RESULT;
 use crate::timing::transfer_time;
 

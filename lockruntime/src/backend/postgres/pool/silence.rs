@@ -63,10 +63,10 @@ use crate::backend::postgres::connect::Purpose;
 use crate::backend::postgres::connection::Connection;
 use crate::backend::postgres::queue::Kind;
 use crate::backend::postgres::value::Id;
-use crate::backoff::Backoff;
-use crate::clock::{self, Moment};
 use crate::error::BackendErrorKind;
-use crate::mutex::lock;
+use crate::os::backoff::Backoff;
+use crate::os::clock::{self, Moment};
+use crate::os::mutex::lock;
 
 /// How long a probe may take on a fast network before a spare is opened.
 const HEAD_START: Duration = Duration::from_millis(50);

@@ -6,8 +6,8 @@ use std::time::Duration;
 use super::Pool;
 use crate::backend::Notifier;
 use crate::backend::patience::REPORT_AFTER;
-use crate::clock::{self, Moment};
 use crate::error::{BackendError, BackendErrorKind};
+use crate::os::clock::{self, Moment};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 

@@ -21,9 +21,9 @@ use super::transport::Transport;
 use super::wait_connection::WaitConnection;
 use crate::backend::patience::{MinWait, SHORT_SILENCE_LIMIT};
 use crate::backend::redis::server_error;
-use crate::clock::{self, Moment};
 use crate::error::{BackendError, BackendErrorKind};
 use crate::health::Finding;
+use crate::os::clock::{self, Moment};
 use crate::timing::SLOW_ROUND_TRIP;
 
 /// How often a caller looks whether the connection for `WAIT` is stuck.

@@ -26,12 +26,12 @@ use super::transport::Transport;
 use crate::backend::BackendErrorKind;
 use crate::backend::patience::MinWait;
 use crate::backend::redis::server_error;
-use crate::credentials::Supplier;
 use crate::health::Finding;
-use crate::io_thread::lookup_host;
-use crate::resolver::Resolver;
+use crate::net::credentials::Supplier;
 #[cfg(feature = "tls-no-provider")]
-use crate::tls::{self, Tls, Trust};
+use crate::net::tls::{self, Tls, Trust};
+use crate::os::io_thread::lookup_host;
+use crate::os::resolver::Resolver;
 
 /// After this time without a connection, the next attempt begins.
 pub(super) const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
@@ -481,7 +481,7 @@ mod tests {
         let _fills_its_backlog = TcpStream::connect(dropping).await.unwrap();
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let good = listener.local_addr().unwrap();
-        let connected = crate::clock::within(LONGEST_ATTEMPT, tcp(vec![dropping, good]));
+        let connected = crate::os::clock::within(LONGEST_ATTEMPT, tcp(vec![dropping, good]));
         let (stream, peer) = connected.await.unwrap().unwrap();
         assert_eq!(stream.peer_addr().unwrap(), good);
         assert_eq!(peer, [good]);

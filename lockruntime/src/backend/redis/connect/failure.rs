@@ -5,9 +5,9 @@ use redis::RedisError;
 use crate::backend::redis::rights::Missing;
 use crate::backend::redis::server_error;
 use crate::backend::{BackendError, BackendErrorKind};
-use crate::credentials::NoCredentials;
 use crate::health::Health;
-use crate::resolver::SlowLookup;
+use crate::net::credentials::NoCredentials;
+use crate::os::resolver::SlowLookup;
 
 /// A TCP proxy accepts a connection even if its server is down, and then closes it or stays silent.
 const CHECK_PROXY: &str = "that any proxy in front of it can reach it";

@@ -7,9 +7,9 @@ use std::collections::HashMap;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use crate::clock::{self, Moment};
 use crate::health::Finding;
-use crate::mutex::lock;
+use crate::os::clock::{self, Moment};
+use crate::os::mutex::lock;
 use crate::telemetry::{self, Event};
 
 /// An id is forgotten when the group has replied for this long without naming it.

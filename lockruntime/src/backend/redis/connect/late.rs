@@ -17,7 +17,7 @@ use futures_util::future::{self, Either};
 use super::connection::Connection;
 use super::silence::READING_PAUSE;
 use crate::backend::patience::{REPORT_AFTER, SHORT_SILENCE_LIMIT, SILENCE_LIMIT};
-use crate::clock::{self, Moment};
+use crate::os::clock::{self, Moment};
 
 /// How often a request without a reply reports the silence. A reject call has only a second.
 const LOOK_INTERVAL: Duration = Duration::from_millis(300);

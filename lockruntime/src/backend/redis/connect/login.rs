@@ -11,9 +11,9 @@ use super::failure::Failure;
 use super::liveness::Liveness;
 use crate::backend::BackendErrorKind;
 use crate::backend::redis::server_error;
-use crate::backoff::Backoff;
-use crate::clock;
-use crate::credentials::{Supplied, Supplier, without_secret};
+use crate::net::credentials::{Supplied, Supplier, without_secret};
+use crate::os::backoff::Backoff;
+use crate::os::clock;
 
 /// Pauses between attempts to log in again on an open connection.
 const PAUSES: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(5));

@@ -26,7 +26,7 @@ use tokio::sync::oneshot;
 
 use super::framing::Framing;
 use super::group::{Member, OpenGroup, Outcome, SentGroup};
-use crate::mutex::lock;
+use crate::os::mutex::lock;
 
 /// Room for the replies that usually arrive together.
 const INPUT: usize = 4_096;

@@ -10,8 +10,8 @@ use super::failure::Failure;
 use crate::backend::BackendErrorKind;
 use crate::backend::patience::MinWait;
 use crate::backend::redis::server_error::kind_of;
-use crate::clock;
-use crate::mutex::lock;
+use crate::os::clock;
+use crate::os::mutex::lock;
 
 /// The timeout on a fast network, and on the slowest one. It includes the time to connect.
 const SHORTEST: Duration = SHORTEST_ATTEMPT;

@@ -30,8 +30,8 @@ use super::supervisor::Supervisor;
 use super::topology::Topology;
 use crate::backend::BackendError;
 use crate::backend::redis::server_error;
-use crate::backoff::Backoff;
-use crate::clock::{self, Moment};
+use crate::os::backoff::Backoff;
+use crate::os::clock::{self, Moment};
 use crate::timing::transfer_time;
 
 /// After this many attempts a redirection is followed only after a pause: servers may redirect in a circle.

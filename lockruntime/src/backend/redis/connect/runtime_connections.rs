@@ -36,9 +36,9 @@ use super::liveness::Liveness;
 use super::login::Session;
 use super::supervisor::Supervisor;
 use crate::backend::redis::{keys, server_error};
-use crate::backoff::Backoff;
-use crate::clock::{self, Moment};
-use crate::mutex::lock;
+use crate::os::backoff::Backoff;
+use crate::os::clock::{self, Moment};
+use crate::os::mutex::lock;
 
 /// Calls within this time of each other count as frequent.
 const FREQUENT: Duration = Duration::from_secs(1);

@@ -36,9 +36,9 @@ use super::queries::Queries;
 use super::subscriber;
 use crate::backend::BackendErrorKind;
 use crate::backend::redis::{reply, server_error};
-use crate::clock::{self, Moment};
-use crate::lock_url::slipped::hide_password;
-use crate::mutex::lock;
+use crate::net::lock_url::slipped::hide_password;
+use crate::os::clock::{self, Moment};
+use crate::os::mutex::lock;
 
 /// How long the rest may still take once most have replied.
 const STRAGGLERS: Duration = Duration::from_millis(50);

@@ -2,7 +2,7 @@
 
 use std::sync::atomic::{AtomicI64, Ordering};
 
-use crate::clock::{self, Moment, millis_up};
+use crate::os::clock::{self, Moment, millis_up};
 
 #[derive(Default)]
 pub(in crate::backend::redis) struct ServerClock {

@@ -10,8 +10,8 @@ use tokio::sync::Notify;
 
 use crate::backend::patience::{IDLE, REPORT_AFTER, SILENCE_LIMIT};
 use crate::backend::redis::LONGEST_QUORUM_LEASE;
-use crate::clock::{self, Moment};
-use crate::mutex::lock;
+use crate::os::clock::{self, Moment};
+use crate::os::mutex::lock;
 
 /// After a pause of this thread, timers fire before the runtime has read the socket. So a reply gets
 /// this much longer.

@@ -7,7 +7,7 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use crate::mutex::lock;
+use crate::os::mutex::lock;
 
 /// This many checks in a row must be slow, so that a pause of the process or the server doesn't count.
 const SLOW_CHECKS: usize = 3;

@@ -7,7 +7,7 @@ use std::time::Duration;
 use tokio::sync::OnceCell;
 
 use super::endpoint::Endpoint;
-use crate::clock;
+use crate::os::clock;
 
 /// How long the trial may take, with the time to connect.
 const LIMIT: Duration = Duration::from_secs(5);

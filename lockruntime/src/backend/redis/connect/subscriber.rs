@@ -19,8 +19,8 @@ use super::liveness::Liveness;
 use super::login::Session;
 use crate::backend::redis::{reply, rights, server_error};
 use crate::backend::{BackendErrorKind, Notifier};
-use crate::backoff::Backoff;
-use crate::clock;
+use crate::os::backoff::Backoff;
+use crate::os::clock;
 
 /// How often a second connection is checked with `PING`, and how long the reply may take.
 const CHECK: Duration = Duration::from_secs(5);

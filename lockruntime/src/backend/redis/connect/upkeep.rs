@@ -7,7 +7,7 @@ use redis::Cmd;
 use super::connection::Connection;
 use crate::backend::BackendError;
 use crate::backend::redis::{rights, server_error};
-use crate::clock;
+use crate::os::clock;
 
 /// How often a server that refuses writes is asked again.
 const PAUSE: Duration = Duration::from_secs(1);

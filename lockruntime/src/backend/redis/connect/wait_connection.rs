@@ -18,8 +18,8 @@ use redis::aio::MultiplexedConnection;
 use redis::{Cmd, Pipeline, RedisError, Value};
 use tokio::sync::oneshot;
 
-use crate::clock::{self, Moment, millis_up};
-use crate::mutex::lock;
+use crate::os::clock::{self, Moment, millis_up};
+use crate::os::mutex::lock;
 
 /// The replies to a caller's commands, and how many replicas have what they wrote.
 pub(super) type Confirmed = (Vec<Value>, u64);

@@ -25,10 +25,10 @@ use super::tally::{Tally, Verdict};
 use super::votes::Outcome;
 use crate::backend::redis::Node;
 use crate::backend::{AcquireReply, AcquireRequest, Acquired, BackendError, BackendErrorKind};
-use crate::backoff::Backoff;
-use crate::clock::{self, Moment};
-use crate::identity;
 use crate::options::Mode;
+use crate::os::backoff::Backoff;
+use crate::os::clock::{self, Moment};
+use crate::os::identity;
 
 /// If several callers tried at the same time and none has a majority, each waits for a random part of this time, so that one of them comes
 /// first. It doubles.

@@ -31,8 +31,8 @@ use super::votes::{Votes, is_in_doubt};
 use super::{FORGETS, Quorum};
 use crate::backend::redis::{Node, NodeReply, Removal, RemoveLock, RemovePlace};
 use crate::backend::{AcquireRequest, BackendError, BoxFuture};
-use crate::clock::{self, Moment};
 use crate::options::Mode;
+use crate::os::clock::{self, Moment};
 use crate::timing::LONGEST_PRESENCE;
 use crate::token::FencingToken;
 

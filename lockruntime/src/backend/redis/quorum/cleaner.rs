@@ -13,9 +13,9 @@ use tokio::sync::Notify;
 
 use super::background::Background;
 use crate::backend::redis::{Node, Removal, RemoveLock};
-use crate::backoff::Backoff;
-use crate::clock::{self, Moment};
-use crate::mutex::lock;
+use crate::os::backoff::Backoff;
+use crate::os::clock::{self, Moment};
+use crate::os::mutex::lock;
 
 /// Pauses between attempts to reach a node that doesn't reply.
 const FIRST_PAUSE: Duration = Duration::from_millis(50);

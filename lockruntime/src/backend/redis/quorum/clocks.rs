@@ -8,7 +8,7 @@ use std::time::{Duration, SystemTime};
 use super::Quorum;
 use crate::backend::AcquireRequest;
 use crate::backend::redis::Node;
-use crate::clock;
+use crate::os::clock;
 use crate::token::FencingToken;
 
 /// If the difference between two clocks changes by more than this, in microseconds, somebody has set one of them.

@@ -20,9 +20,9 @@ use tokio::sync::Semaphore;
 use super::{FORGETS, Quorum};
 use crate::backend::redis::{CopyReply, Node};
 use crate::backend::{AcquireRequest, Holder, Patience, RenewRequest};
-use crate::backoff::Backoff;
-use crate::clock::{self, Moment};
 use crate::options::{Mode, Sharing};
+use crate::os::backoff::Backoff;
+use crate::os::clock::{self, Moment};
 
 /// The largest number of concurrent copies to one node. Each takes four round trips, so this also
 /// limits how many locks return to a distant node in one renewal.

@@ -12,9 +12,9 @@ use super::votes::not_counted;
 use super::{FORGETS, Quorum, QuorumBackend, SNAPSHOT};
 use crate::backend::redis::{Node, trial};
 use crate::backend::{Backend, BackendError, CheckState, Listing, ServerInfo};
-use crate::clock;
 use crate::health::{Finding, Health};
-use crate::mutex::lock;
+use crate::os::clock;
+use crate::os::mutex::lock;
 use crate::telemetry::{self, Event};
 
 impl Quorum {

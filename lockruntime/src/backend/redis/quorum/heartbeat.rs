@@ -19,8 +19,8 @@ use super::cleaner::Leftover;
 use super::tally::{Tally, Verdict, majority};
 use crate::backend::redis::{Node, Removal, RemoveLock, RemovePlace};
 use crate::backend::{Backend, HeartbeatReply, HeartbeatRequest, Replies};
-use crate::clock::Moment;
-use crate::identity;
+use crate::os::clock::Moment;
+use crate::os::identity;
 use crate::token::OwnerToken;
 
 /// One heartbeat so far.

@@ -10,7 +10,7 @@ use super::{Quorum, SNAPSHOT};
 use crate::backend::{
     Backend, BackendError, Held, Listed, Listing, LockState, Snapshot, WaitingTicket,
 };
-use crate::clock::{self, Moment};
+use crate::os::clock::{self, Moment};
 
 /// How long listing all locks of all nodes may take.
 pub(super) const LIST: Duration = Duration::from_secs(10);

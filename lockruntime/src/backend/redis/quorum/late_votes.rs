@@ -7,8 +7,8 @@
 use std::collections::HashMap;
 use std::sync::Mutex;
 
-use crate::clock::Moment;
-use crate::mutex::lock;
+use crate::os::clock::Moment;
+use crate::os::mutex::lock;
 use crate::token::{FencingToken, OwnerToken};
 
 /// The votes of one attempt that have no answer.

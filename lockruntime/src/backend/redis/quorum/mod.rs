@@ -74,9 +74,9 @@ use crate::backend::{
     ReleaseRequest, Released, RenewRequest, Renewed, Replies, ServerInfo, Snapshot,
     WithdrawRequest, Withdrawn,
 };
-use crate::clock::{self, Moment};
 use crate::error::ConfigError;
 use crate::health::Health;
+use crate::os::clock::{self, Moment};
 use crate::telemetry;
 use background::Background;
 use cleaner::{Cleaner, Leftover};

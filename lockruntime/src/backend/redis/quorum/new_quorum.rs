@@ -15,7 +15,7 @@ use super::tally::{Tally, Verdict, majority};
 use super::{FORGETS, Quorum};
 use crate::backend::redis::Node;
 use crate::backend::{AcquireRequest, BackendError};
-use crate::clock::{self, Moment};
+use crate::os::clock::{self, Moment};
 
 /// A node that has been without data for less than this may be one of a new quorum.
 pub(super) const JUST_STARTED: Duration = Duration::from_secs(1);

@@ -10,8 +10,8 @@ use super::votes::not_counted;
 use super::{FORGETS, Quorum};
 use crate::backend::BackendError;
 use crate::backend::redis::{Node, NodeReply};
-use crate::clock::{self, Moment};
-use crate::mutex::lock;
+use crate::os::clock::{self, Moment};
+use crate::os::mutex::lock;
 use crate::telemetry::{self, Event};
 
 #[derive(Clone, Default)]

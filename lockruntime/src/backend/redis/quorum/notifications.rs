@@ -8,8 +8,8 @@ use super::background::Background;
 use super::node_states::NodeStates;
 use super::tally::majority;
 use crate::backend::{Handoff, Notification, Notifier};
-use crate::clock::{self, Moment};
-use crate::mutex::lock;
+use crate::os::clock::{self, Moment};
+use crate::os::mutex::lock;
 use crate::token::{FencingToken, OwnerToken};
 
 /// Nodes that reconnect within this time of each other may have been unreachable at the same time.

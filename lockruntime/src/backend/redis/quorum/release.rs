@@ -13,7 +13,7 @@ use super::tally::{Tally, Verdict};
 use super::{LONGEST_LEASE, Quorum};
 use crate::backend::redis::{Node, Removal, RemoveLock, RemovePlace};
 use crate::backend::{BackendError, Released};
-use crate::clock::{self, Moment};
+use crate::os::clock::{self, Moment};
 
 /// A release or a withdrawal.
 pub(super) struct Release {

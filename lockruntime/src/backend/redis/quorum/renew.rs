@@ -8,7 +8,7 @@ use super::copies::Win;
 use super::tally::{Tally, Verdict, majority};
 use crate::backend::redis::Node;
 use crate::backend::{Backend, RenewRequest, Renewed, Replies};
-use crate::clock;
+use crate::os::clock;
 
 /// One renewal so far.
 #[derive(Default)]

@@ -10,8 +10,8 @@ use super::Quorum;
 use super::attempt::Ballot;
 use super::retry::Retrier;
 use crate::backend::AcquireRequest;
-use crate::clock::Moment;
-use crate::mutex::lock;
+use crate::os::clock::Moment;
+use crate::os::mutex::lock;
 
 /// The retrier of each record that has one.
 #[derive(Default)]

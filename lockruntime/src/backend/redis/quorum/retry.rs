@@ -26,8 +26,8 @@
 use std::time::Duration;
 
 use super::votes::Outcome;
-use crate::clock::Moment;
 use crate::options::Mode;
+use crate::os::clock::Moment;
 
 /// After this many splits a waiter relies on its heartbeats, because the other votes are probably
 /// those of an earlier holder whose release was lost.

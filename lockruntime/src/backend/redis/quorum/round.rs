@@ -18,7 +18,7 @@ use super::tally::Tally;
 use super::{IndexedReply, Quorum};
 use crate::backend::redis::Node;
 use crate::backend::{BackendError, BackendErrorKind, BoxFuture};
-use crate::clock::{self, Moment};
+use crate::os::clock::{self, Moment};
 
 /// A request is given up this long after its timeout, so that its connection learns that the reply
 /// is late, and measures the round trip.

@@ -7,8 +7,8 @@ use super::FORGETS;
 use super::tally::{Tally, Verdict, majority};
 use crate::backend::redis::NodeReply;
 use crate::backend::{Acquired, BackendError, BackendErrorKind};
-use crate::clock::Moment;
 use crate::options::Mode;
+use crate::os::clock::Moment;
 use crate::token::{FencingToken, OwnerToken};
 
 /// The replies to one request under one token.

@@ -18,7 +18,7 @@ use crate::backend::redis::connect::failure::Failure;
 use crate::backend::redis::connect::group_ids::GroupIds;
 use crate::backend::redis::connect::login::Session;
 use crate::backend::redis::connect::queries::Queries;
-use crate::mutex::lock;
+use crate::os::mutex::lock;
 
 /// How long the rest may still take once most have replied.
 const STRAGGLERS: Duration = Duration::from_millis(30);

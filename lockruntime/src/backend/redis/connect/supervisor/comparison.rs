@@ -8,7 +8,7 @@ use redis::{Cmd, FromRedisValue, RedisError, Value};
 use super::verdict::{self, Identity, Verdict};
 use crate::backend::redis::connect::connection::Connection;
 use crate::backend::redis::connect::endpoint::{Endpoint, LONGEST_ATTEMPT};
-use crate::clock::{self, millis_up};
+use crate::os::clock::{self, millis_up};
 
 /// The TTL of the key that shows whether two addresses have the same data.
 const KEY_LIFE: Duration = Duration::from_secs(30);

@@ -21,8 +21,8 @@ use crate::backend::redis::connect::strict_proxy::StrictProxy;
 use crate::backend::redis::connect::subscriber::{self, Refused, Subscriber};
 use crate::backend::redis::connect::transport::Transport;
 use crate::backend::redis::{durability, info, reply, rights, server_error};
-use crate::clock::{self, millis_up};
 use crate::health::Finding;
+use crate::os::clock::{self, millis_up};
 
 /// A new connection, and the task that keeps its subscription and its logins.
 pub(super) struct Connected {

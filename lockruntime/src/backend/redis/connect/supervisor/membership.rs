@@ -14,7 +14,7 @@ use crate::backend::redis::connect::cluster::node_ids;
 use crate::backend::redis::connect::endpoint::{Endpoint, SHORTEST_ATTEMPT};
 use crate::backend::redis::connect::failure::Failure;
 use crate::backend::redis::server_error;
-use crate::clock;
+use crate::os::clock;
 
 impl Supervisor {
     /// The outcome of `connecting`, unless the server at `endpoint` is a stranger.

@@ -25,11 +25,11 @@ use super::verdict::{LastVerdict, Verdict};
 use crate::backend::redis::connect::connection::Connection;
 use crate::backend::redis::connect::endpoint::Endpoint;
 use crate::backend::redis::{keys, trial};
-use crate::backoff::Backoff;
-use crate::clock::{self, Moment};
 use crate::health::Finding;
-use crate::io_thread::lookup_host;
-use crate::mutex::lock;
+use crate::os::backoff::Backoff;
+use crate::os::clock::{self, Moment};
+use crate::os::io_thread::lookup_host;
+use crate::os::mutex::lock;
 use crate::telemetry::{self, Event};
 
 const LOOKUP_INTERVAL: Duration = Duration::from_secs(10);
@@ -158,8 +158,8 @@ impl Supervisor {
         Finding::other(format!(
             "{} now leads to another master, {other}, while this instance stays on {}; new \
              instances lock elsewhere, so calls can overlap and run twice; before you change or \
-             stop anything, follow \"The name leads to another master\" in the runbook \
-             (`guide::operating`)",
+             stop anything, follow \"The name leads to another master\" in \
+             `guide::recovery`",
             self.name(),
             peer.join(" or ")
         ))

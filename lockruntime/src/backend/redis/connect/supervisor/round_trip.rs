@@ -9,8 +9,8 @@ use futures_util::future::{self, FutureExt};
 use super::Supervisor;
 use crate::backend::Notifier;
 use crate::backend::redis::connect::connection::Connection;
-use crate::backoff::Backoff;
-use crate::clock;
+use crate::os::backoff::Backoff;
+use crate::os::clock;
 use crate::timing::SLOW_ROUND_TRIP;
 
 /// The pauses before a long round trip is measured again.

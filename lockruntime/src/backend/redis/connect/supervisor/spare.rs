@@ -15,7 +15,7 @@ use crate::backend::Notifier;
 use crate::backend::patience::{self, REPORT_AFTER};
 use crate::backend::redis::connect::connection::Connection;
 use crate::backend::redis::connect::endpoint::{CONNECT_TIMEOUT, LONGEST_ATTEMPT};
-use crate::clock;
+use crate::os::clock;
 
 /// How often to look whether the old connection has answered.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);

@@ -1,8 +1,10 @@
-//! Reads the crate's own files, and finds what each imports.
+//! Reads a crate's files, and finds what each imports.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::Path;
+
+use crate::in_crate;
 
 pub(super) struct Source {
     /// The text of each module without comments and tests, by a name such as `call/run`.
@@ -16,11 +18,7 @@ impl Source {
 
     pub(super) fn read_folder(folder: &str) -> Self {
         let mut code = BTreeMap::new();
-        read(
-            &Path::new(env!("CARGO_MANIFEST_DIR")).join(folder),
-            "",
-            &mut code,
-        );
+        read(&in_crate(folder), "", &mut code);
         Self { code }
     }
 
@@ -90,7 +88,7 @@ fn read(folder: &Path, prefix: &str, code: &mut BTreeMap<String, String>) {
     for entry in fs::read_dir(folder).unwrap() {
         let path = entry.unwrap().path();
         let name = path.file_stem().unwrap().to_str().unwrap();
-        if ["bin", "layers", "lib", "simulation", "tests"].contains(&name) {
+        if ["bin", "lib", "simulation", "tests"].contains(&name) {
             continue;
         }
         let module = format!("{prefix}{name}");

@@ -9,7 +9,7 @@ use std::task::{Context, Poll, Wake, Waker};
 
 use tokio::runtime::Handle;
 
-use crate::mutex::lock;
+use crate::os::mutex::lock;
 
 thread_local! {
     /// It has no destructor, so it outlives the others.

@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use super::proofs::{mutant_runs, test_exists};
 use super::{code_spans, read, table_rows};
 
-const PAGE: &str = include_str!("../../docs/review.md");
+const PAGE: &str = include_str!("../../../lockruntime/src/docs/review.md");
 
 /// Returns the path of a file in `src`, or `None` for the name of a function.
 fn locate(name: &str) -> Option<String> {

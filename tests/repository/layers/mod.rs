@@ -8,10 +8,10 @@ use source::Source;
 
 /// The top-level modules. Each imports only from the lines above its own, and from those to its left.
 const ROOMS: &str = "
-    clock identity mutex backoff blocking io_thread resolver signal
+    os
     redact placeholder key token timing options stored error health fingerprint schema
     telemetry
-    lock_url credentials tls
+    net
     backend
     acquisition
     watchdog
@@ -111,13 +111,14 @@ fn nothing_logs_past_the_silence_of_the_exit() {
 
 #[test]
 fn the_core_does_not_name_redis() {
-    // public items, and what users read
+    // public items, what users read, and the features of the modules in `os`
     let allowed = [
         "backend",
         "guide",
         "health",
         "manager/storage",
         "manager/storage_settings",
+        "os",
         "__fuzzing",
     ];
     for (file, code) in Source::read().code {

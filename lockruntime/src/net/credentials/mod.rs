@@ -8,9 +8,9 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
-use crate::clock;
 use crate::error::ConfigError;
-use crate::lock_url::slipped;
+use crate::net::lock_url::slipped;
+use crate::os::clock;
 pub(crate) use supplier::{NoCredentials, Supplied, Supplier};
 
 /// How often a password file is read for the connections that are open.

@@ -6,7 +6,7 @@ use std::sync::LazyLock;
 
 use super::{code_spans, files_in, in_crate, read, table_rows};
 
-const GUARANTEES: &str = include_str!("../../docs/guarantees.md");
+const GUARANTEES: &str = include_str!("../../../lockruntime/src/docs/guarantees.md");
 const LIST: &str = "../tests/deep/README.md";
 
 static TEST_FILES: LazyLock<Vec<PathBuf>> = LazyLock::new(|| files_in(in_crate("../tests"), "rs"));

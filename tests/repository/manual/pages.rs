@@ -109,7 +109,7 @@ fn every_link_leads_to_the_same_place_in_rustdoc() {
     let pages = rustdoc_pages();
     let index = in_crate("src/docs/README.md");
     for page in files_in(in_crate("src/docs"), "md") {
-        // Rustdoc has its own index, in `guide/mod.rs`.
+        // Rustdoc has its own index, in `guide.rs`.
         if page == index {
             continue;
         }
@@ -122,7 +122,7 @@ fn every_link_leads_to_the_same_place_in_rustdoc() {
 
 #[test]
 fn the_index_lists_every_page() {
-    let listed = links(include_str!("../../docs/README.md"));
+    let listed = links(include_str!("../../../lockruntime/src/docs/README.md"));
     for (_, page) in rustdoc_pages() {
         assert!(listed.iter().any(|link| page.ends_with(link)), "{page:?}");
     }

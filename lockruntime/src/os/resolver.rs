@@ -24,9 +24,9 @@ use std::time::Duration;
 use futures_util::future::{self, Either};
 use tokio::sync::Notify;
 
-use crate::clock::{self, Moment};
-use crate::io_thread::{lookup_host, run_on_thread};
-use crate::mutex::lock;
+use crate::os::clock::{self, Moment};
+use crate::os::io_thread::{lookup_host, run_on_thread};
+use crate::os::mutex::lock;
 
 /// The shortest head start. A lookup that takes longer is also named as the cause of a timeout.
 const SLOW: Duration = Duration::from_millis(250);

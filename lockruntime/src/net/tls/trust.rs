@@ -20,8 +20,8 @@ use super::provider::provider;
 use super::verifier::{Scrutiny, Verifier};
 use super::{TlsFiles, TlsSettings, pem};
 use crate::error::ConfigError;
-use crate::io_thread::run_on_thread;
-use crate::mutex::lock;
+use crate::os::io_thread::run_on_thread;
+use crate::os::mutex::lock;
 
 /// The trusted certificates and our own, for any server.
 #[derive(Clone)]

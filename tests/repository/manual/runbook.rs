@@ -4,14 +4,8 @@ use std::fs;
 
 use super::{anchors, code_spans, files_in, in_crate, links, read, table_rows};
 
-const RUNBOOK: &str = include_str!("../../docs/operating.md");
+const RUNBOOK: &str = include_str!("../../../lockruntime/src/docs/operating.md");
 const RULES: &str = "../examples/ops/prometheus-alerts.yml";
-
-fn find_section(anchor: &str) -> &'static str {
-    let has_anchor = |section: &&str| anchors(&format!("## {section}"))[0] == anchor;
-    let section = RUNBOOK.split("\n## ").skip(1).find(has_anchor);
-    section.unwrap_or_else(|| panic!("the runbook has no section #{anchor}"))
-}
 
 /// Returns the library's code without its tests and comments, and with its strings on one line.
 fn read_library() -> String {
@@ -90,7 +84,6 @@ fn every_anchor_in_todays_alert_rules_exists() {
 fn the_heading_that_the_warning_quotes_leads_to_the_steps_for_two_masters() {
     let heading = "The name leads to another master";
     assert!(read_library().contains(heading));
-    let section = find_section("the-name-leads-to-another-master");
-    assert!(section.starts_with(heading));
-    assert!(section.contains("[two_masters]"));
+    let recovery = read("src/docs/recovery.md");
+    assert!(recovery.contains(&format!("\n## {heading}\n")));
 }

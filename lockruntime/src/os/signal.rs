@@ -3,7 +3,7 @@
 /// Completes at SIGTERM, which containers and systemd send, or at Ctrl-C. On Windows, it completes
 /// at Ctrl-C, at Ctrl-Break, when the console closes, or at the system's shutdown event, which only
 /// services receive. Pass it to [`LockManager::serve`](crate::LockManager::serve), as
-/// [the guide](crate::guide::shutdown) shows.
+/// [the guide](crate::guide::cancellation#shutting-down-a-service) shows.
 ///
 /// Once it has been polled, these signals no longer kill the process on Unix, even if you drop the
 /// future. Windows still ends the process at a second event, or about 5 s after its console closes.

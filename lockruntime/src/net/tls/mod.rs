@@ -9,7 +9,7 @@ mod verifier;
 use std::fmt;
 
 use crate::error::ConfigError;
-use crate::lock_url::slipped;
+use crate::net::lock_url::slipped;
 pub(crate) use trust::{Tls, Trust, refusal};
 #[cfg(feature = "postgres-no-provider")]
 pub(crate) use {certificate::Certificate, verifier::Scrutiny};

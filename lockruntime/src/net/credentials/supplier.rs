@@ -19,10 +19,10 @@ use futures_util::future;
 use tokio::sync::watch;
 
 use super::{Credentials, CredentialsSource, without_secret};
-use crate::backoff::Backoff;
-use crate::clock::{self, Moment};
 use crate::error::BackendErrorKind;
 use crate::health::Finding;
+use crate::os::backoff::Backoff;
+use crate::os::clock::{self, Moment};
 use crate::telemetry::{self, Event};
 
 /// Invariant 2.

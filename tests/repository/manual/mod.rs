@@ -7,15 +7,13 @@ mod proofs;
 mod runbook;
 
 use std::fs;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use pulldown_cmark::{BrokenLink, Event, Options, Parser, Tag, TagEnd};
 
-const SHARED: &str = include_str!("../../docs/links.md");
+use crate::in_crate;
 
-fn in_crate(path: &str) -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join(path)
-}
+const SHARED: &str = include_str!("../../../lockruntime/src/docs/links.md");
 
 fn read(path: &str) -> String {
     fs::read_to_string(in_crate(path)).unwrap_or_default()
@@ -46,7 +44,12 @@ fn files_in(path: PathBuf, extension: &str) -> Vec<PathBuf> {
 
 /// The pages in rustdoc, each with its path there.
 fn rustdoc_pages() -> Vec<(String, PathBuf)> {
-    let guide = (super::PAGES.iter()).map(|(name, file)| (format!("guide::{name}"), *file));
+    let source = include_str!("../../../lockruntime/src/guide.rs");
+    let (_, list) = source.split_once("\npages! {").unwrap();
+    let guide = list.lines().filter_map(|line| {
+        let (name, rest) = line.trim().split_once(": \"")?;
+        Some((format!("guide::{name}"), rest.split('"').next()?))
+    });
     let others = [("distributed_lock", "attribute"), ("testing", "testing")];
     let all = guide.chain(others.map(|(path, file)| (path.to_owned(), file)));
     all.map(|(path, file)| (path, in_crate(&format!("src/docs/{file}.md"))))
