@@ -1,12 +1,21 @@
 //! A call that refuses needs a Redis that keeps its data.
 
 use std::sync::atomic::{AtomicU32, Ordering::SeqCst};
+use std::time::Duration;
 
 use futures_util::future::join_all;
+use lockruntime::backend::memory::MemoryBackend;
+use lockruntime::backend::{
+    AcquireReply, AcquireRequest, Backend, BackendError, BoxFuture, Capabilities, HeartbeatReply,
+    HeartbeatRequest, Notifier, ReleaseRequest, Released, RenewRequest, Renewed, Replies, Snapshot,
+    WithdrawRequest, Withdrawn,
+};
+use lockruntime::testing::TestLocks;
 use lockruntime::{LockError, LockManager, distributed_lock};
 use tests::fault::{Close, Proxy};
 use tests::lockctl::lockctl;
 use tests::server::{Settings, manager_builder};
+use tests::topology::{Cluster, Topology};
 use tests::{RedisServer, calls, logs, timing};
 
 fn manager(url: &str) -> LockManager {
@@ -77,6 +86,81 @@ async fn a_server_that_evicts_keys_is_refused() {
     let server = RedisServer::with(settings.line("maxmemory-policy volatile-lru"));
     let advice = assert_refused(&manager(&server.url()), 1).await;
     assert!(advice.contains("maxmemory-policy noeviction"), "{advice}");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn in_a_cluster_every_master_must_keep_its_data() {
+    let cluster = Cluster::with(&Settings::default().append_only().line("appendfsync no"));
+    let url = cluster.url_in("durability");
+    manager(&url).scope(pay(0)).await.unwrap();
+    let master = cluster.masters().pop().unwrap();
+    master.run::<()>(&["CONFIG", "SET", "appendonly", "no"]);
+    let locks = manager(&url);
+    locks.health().await.unwrap();
+    for id in 1..10 {
+        assert_refused(&locks, id).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_check_that_hangs_does_not_outlast_the_calls_wait() {
+    let wait = Duration::from_millis(1_500);
+    let backend = Unanswering(MemoryBackend::new());
+    let process = TestLocks::with(|builder| {
+        let builder = builder.backend(backend).app("shop").environment("test");
+        builder.wait(wait)
+    });
+    let start = tokio::time::Instant::now();
+    process.unwrap().manager().scope(pay(1)).await.unwrap();
+    assert_eq!(start.elapsed().as_millis() / 100, wait.as_millis() / 100);
+}
+
+/// A backend whose check of durability never ends.
+#[derive(Debug)]
+struct Unanswering(MemoryBackend);
+
+impl Backend for Unanswering {
+    fn capabilities(&self) -> Capabilities {
+        let mut capabilities = self.0.capabilities();
+        capabilities.across_processes = true;
+        capabilities
+    }
+
+    fn check_durability(&self) -> BoxFuture<Result<(), BackendError>> {
+        Box::pin(std::future::pending())
+    }
+
+    fn run(&self, channel: &str, notifier: Notifier) -> BoxFuture<()> {
+        self.0.run(channel, notifier)
+    }
+
+    fn acquire(&self, request: AcquireRequest) -> BoxFuture<AcquireReply> {
+        self.0.acquire(request)
+    }
+
+    fn heartbeat(
+        &self,
+        batch: Vec<HeartbeatRequest>,
+        replies: Replies<HeartbeatReply>,
+    ) -> BoxFuture<()> {
+        self.0.heartbeat(batch, replies)
+    }
+
+    fn renew(&self, batch: Vec<RenewRequest>, replies: Replies<Renewed>) -> BoxFuture<()> {
+        self.0.renew(batch, replies)
+    }
+
+    fn release(&self, request: ReleaseRequest) -> BoxFuture<Result<Released, BackendError>> {
+        self.0.release(request)
+    }
+
+    fn withdraw(&self, request: WithdrawRequest) -> BoxFuture<Result<Withdrawn, BackendError>> {
+        self.0.withdraw(request)
+    }
+
+    fn snapshot(&self, record: &str) -> BoxFuture<Result<Snapshot, BackendError>> {
+        self.0.snapshot(record)
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]
