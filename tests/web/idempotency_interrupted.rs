@@ -172,3 +172,23 @@ async fn a_shutdown_during_a_stream_does_not_let_the_handler_run_again() {
         assert_eq!(next.runs(), 0);
     }
 }
+
+#[tokio::test]
+async fn a_layer_that_refuses_starts_no_handler_on_a_redis_that_can_lose_its_data() {
+    for framework in FRAMEWORKS {
+        let server = RedisServer::start();
+        let builder = || tests::server::manager_builder(&server.url()).check_durability(true);
+        let refusing = asking(framework, builder().build().unwrap(), OnInterrupted::Refuse).await;
+        let refused = refusing.post("/", "k", &[], "").await;
+        refused.assert_problem(503, "urn:problem-type:lock-unavailable");
+        assert_eq!(refused.header("retry-after"), None);
+        assert_eq!(refusing.runs(), 0);
+
+        // The refusal has left no mark.
+        let running = asking(framework, builder().build().unwrap(), OnInterrupted::Run).await;
+        let told = running.post_when_free("/", "k").await;
+        assert_eq!(told.text(), "[false, false]");
+        let replay = refusing.post("/", "k", &[], "").await;
+        replay.assert_replay(200, told.body);
+    }
+}

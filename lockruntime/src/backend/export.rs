@@ -51,16 +51,7 @@ pub enum Content {
     Foreign,
 }
 
-/// What an export has learned, apart from its entries.
-#[derive(Debug, Default)]
-pub struct Exported {
-    /// The servers that store results.
-    pub servers: Vec<Server>,
-    /// Why entries may be missing, with one sentence for each reason.
-    pub gaps: Vec<String>,
-}
-
-/// One server that an export has read.
+/// One server that stores results.
 #[derive(Debug)]
 pub struct Server {
     /// The address that led to the server.

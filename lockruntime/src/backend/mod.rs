@@ -180,7 +180,7 @@ use std::time::Duration;
 pub use caller_connection::CallerConnections;
 pub(crate) use caller_connection::{CallerConnection, FindConnection, Pending, Repeat};
 pub use capability::Capabilities;
-use export::{Export, Exported};
+use export::Export;
 pub use interrupted::{InterruptedKey, InterruptedList};
 pub use listing::{Check, CheckState, Inventory, Listed, Listing, LockState, ServerInfo};
 pub use notifier::{Handoff, Notification, Notifier};
@@ -337,22 +337,34 @@ pub trait Backend: fmt::Debug + Send + Sync + 'static {
         Box::pin(std::future::ready(Ok(None)))
     }
 
-    /// Replaces a stored result atomically and keeps its TTL, or only reads it if there is no
-    /// `replacement`. Only for backends of this crate.
+    /// Reads the bytes of a stored result. Only for backends of this crate.
+    #[doc(hidden)]
+    fn read_result(&self, record: &str) -> BoxFuture<Result<Replaced, BackendError>> {
+        let _ = record;
+        Box::pin(std::future::ready(Err(unsupported("replacing results"))))
+    }
+
+    /// Replaces a stored result atomically, and keeps its TTL. Only for backends of this crate.
     #[doc(hidden)]
     fn replace_result(
         &self,
         record: &str,
-        replacement: Option<Replacement>,
+        replacement: Replacement,
     ) -> BoxFuture<Result<Replaced, BackendError>> {
         drop((record, replacement));
         Box::pin(std::future::ready(Err(unsupported("replacing results"))))
     }
 
-    /// Reads all results and marks, or only describes the servers if there is no `export`. This
-    /// must be read-only. Only for backends of this crate.
+    /// Describes the servers that store results. Only for backends of this crate.
     #[doc(hidden)]
-    fn export_results(&self, export: Option<Export>) -> BoxFuture<Result<Exported, BackendError>> {
+    fn describe_servers(&self) -> BoxFuture<Result<Vec<export::Server>, BackendError>> {
+        Box::pin(std::future::ready(Err(unsupported("listing results"))))
+    }
+
+    /// Reads all results and marks, and returns why some may be missing. This must be read-only.
+    /// Only for backends of this crate.
+    #[doc(hidden)]
+    fn export_results(&self, export: Export) -> BoxFuture<Result<Vec<String>, BackendError>> {
         drop(export);
         Box::pin(std::future::ready(Err(unsupported("listing results"))))
     }

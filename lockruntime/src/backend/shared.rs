@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::export::{Export, Exported};
+use super::export::{Export, Server};
 use super::{
     AcquireReply, AcquireRequest, Backend, BackendError, BoxFuture, CallerConnections,
     Capabilities, HeartbeatReply, HeartbeatRequest, InterruptedList, Inventory, Listing, Notifier,
@@ -93,15 +93,23 @@ impl<B: Backend + ?Sized> Backend for Arc<B> {
         B::result(self, record, forget)
     }
 
+    fn read_result(&self, record: &str) -> BoxFuture<Result<Replaced, BackendError>> {
+        B::read_result(self, record)
+    }
+
     fn replace_result(
         &self,
         record: &str,
-        replacement: Option<Replacement>,
+        replacement: Replacement,
     ) -> BoxFuture<Result<Replaced, BackendError>> {
         B::replace_result(self, record, replacement)
     }
 
-    fn export_results(&self, export: Option<Export>) -> BoxFuture<Result<Exported, BackendError>> {
+    fn describe_servers(&self) -> BoxFuture<Result<Vec<Server>, BackendError>> {
+        B::describe_servers(self)
+    }
+
+    fn export_results(&self, export: Export) -> BoxFuture<Result<Vec<String>, BackendError>> {
         B::export_results(self, export)
     }
 

@@ -61,10 +61,7 @@ pub(super) async fn copy(
         drop(pages);
     };
     let (exported, ()) = join(source.export(listing, sender), write_all).await;
-    let errors = exported.map_or_else(
-        |error| vec![explain_failure(&error)],
-        |exported| exported.gaps,
-    );
+    let errors = exported.unwrap_or_else(|error| vec![explain_failure(&error)]);
     let explain = |error| format!("the source wasn't read completely: {error}");
     let mut gaps: Vec<_> = errors.iter().map(explain).collect();
     if gaps.is_empty() {

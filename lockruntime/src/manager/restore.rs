@@ -19,7 +19,7 @@ use tokio::sync::mpsc::Sender;
 use super::LockManager;
 use super::resolve::OWN_MARK_TTL;
 use super::results::Write;
-use crate::backend::export::{Entry, Export, Exported, Server};
+use crate::backend::export::{Entry, Export, Server};
 use crate::backend::{Listing, Replaced};
 use crate::error::{BackendError, LockError};
 use crate::key::LockKey;
@@ -133,19 +133,20 @@ impl LockManager {
 
     /// Describes the servers that store results.
     pub(crate) async fn describe_servers(&self) -> Result<Vec<Server>, BackendError> {
-        let exported = self.watchdog().call(|backend| backend.export_results(None));
-        Ok(exported.await?.servers)
+        self.watchdog()
+            .call(|backend| backend.describe_servers())
+            .await
     }
 
-    /// Sends the results and marks of `listing` to `pages`.
+    /// Sends the results and marks of `listing` to `pages`, and returns why some may be missing.
     pub(crate) async fn export(
         &self,
         listing: Listing,
         pages: Sender<Vec<Entry>>,
-    ) -> Result<Exported, BackendError> {
+    ) -> Result<Vec<String>, BackendError> {
         let export = Export { listing, pages };
         self.watchdog()
-            .call(move |backend| backend.export_results(Some(export)))
+            .call(move |backend| backend.export_results(export))
             .await
     }
 }

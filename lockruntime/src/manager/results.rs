@@ -154,10 +154,8 @@ impl LockManager {
     /// Reads the bytes of a result, unless its key is locked.
     #[cfg(feature = "cli")]
     pub(crate) async fn read_result(&self, key: &LockKey) -> Result<Replaced, LockError> {
-        self.ask_about(key.clone(), |backend, record| {
-            backend.replace_result(record, None)
-        })
-        .await
+        self.ask_about(key.clone(), |backend, record| backend.read_result(record))
+            .await
     }
 
     #[cfg(feature = "cli")]
@@ -167,7 +165,7 @@ impl LockManager {
         replacement: Replacement,
     ) -> Result<Replaced, LockError> {
         self.ask_about(key.clone(), |backend, record| {
-            backend.replace_result(record, Some(replacement))
+            backend.replace_result(record, replacement)
         })
         .await
     }

@@ -263,10 +263,15 @@ impl Backend for PostgresBackend {
         self.with(async move |parts| inspect::result(&parts.pool, id, forget).await)
     }
 
+    fn read_result(&self, record: &str) -> BoxFuture<Result<Replaced, BackendError>> {
+        let id = value::id(record);
+        self.with(async move |parts| replace::read_result(&parts.pool, id).await)
+    }
+
     fn replace_result(
         &self,
         record: &str,
-        replacement: Option<Replacement>,
+        replacement: Replacement,
     ) -> BoxFuture<Result<Replaced, BackendError>> {
         let id = value::id(record);
         self.with(async move |parts| replace::replace_result(&parts.pool, id, replacement).await)

@@ -31,20 +31,22 @@ const REPLACE: &str = concat!(
 pub(super) async fn replace_result(
     pool: &Pool,
     id: Id,
-    replacement: Option<Replacement>,
+    Replacement { old, new }: Replacement,
 ) -> Result<Replaced, BackendError> {
-    if let Some(Replacement { old, new }) = replacement {
-        let values = vec![
-            Value::bytes(id),
-            Value::Bytes(Some(old)),
-            Value::Bytes(Some(new)),
-        ];
-        let row = pool.row(REPLACE, values).await?;
-        row.optional("now")?.ok_or_else(|| pool.key_is_busy())?;
-        if row.get("is_replaced")? {
-            return Ok(Replaced::Done);
-        }
+    let values = vec![
+        Value::bytes(id),
+        Value::Bytes(Some(old)),
+        Value::Bytes(Some(new)),
+    ];
+    let row = pool.row(REPLACE, values).await?;
+    row.optional("now")?.ok_or_else(|| pool.key_is_busy())?;
+    if row.get("is_replaced")? {
+        return Ok(Replaced::Done);
     }
+    read_result(pool, id).await
+}
+
+pub(super) async fn read_result(pool: &Pool, id: Id) -> Result<Replaced, BackendError> {
     let rows = pool.fetch(READ, vec![Value::bytes(id)], LARGEST_VALUE as u64);
     let row = rows.await?.pop().ok_or_else(|| odd("row"))?;
     if row.get("is_held")? {

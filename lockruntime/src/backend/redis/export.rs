@@ -14,7 +14,7 @@ use super::connect::Connection;
 use super::scan::{self, Found, Scan};
 use super::script::Script;
 use super::{CONNECT_LIMIT, RedisShared, info, keys, reply, script_texts, server_info};
-use crate::backend::export::{Content, Entry, Export, Exported, Server, split_by_size};
+use crate::backend::export::{Content, Entry, Export, Server, split_by_size};
 use crate::backend::{BackendError, Listing};
 use crate::health::Finding;
 use crate::os::clock;
@@ -40,46 +40,44 @@ enum Read {
 }
 
 impl RedisShared {
-    /// Without an `export`, this only describes the servers.
+    pub(super) async fn describe_servers(&self) -> Result<Vec<Server>, BackendError> {
+        let mut servers = Vec::new();
+        for (address, connection) in self.topology.connections(CONNECT_LIMIT).await? {
+            let text = match &connection {
+                Ok(connection) => read_info(connection).await,
+                Err(error) => Err(error.to_string()),
+            };
+            let mut is_lone_node = false;
+            if self.topology.single().is_some() {
+                is_lone_node = is_cluster_node(&*connection?, text.as_deref().ok()).await;
+            }
+            servers.push(describe(&address, text, is_lone_node));
+        }
+        Ok(servers)
+    }
+
     pub(super) async fn export_results(
         &self,
-        export: Option<Export>,
-    ) -> Result<Exported, BackendError> {
-        let mut exported = Exported::default();
-        let Some(export) = &export else {
-            for (address, connection) in self.topology.connections(CONNECT_LIMIT).await? {
-                let text = match &connection {
-                    Ok(connection) => read_info(connection).await,
-                    Err(error) => Err(error.to_string()),
-                };
-                let mut is_lone_node = false;
-                if self.topology.single().is_some() {
-                    is_lone_node = is_cluster_node(&*connection?, text.as_deref().ok()).await;
-                }
-                exported
-                    .servers
-                    .push(describe(&address, text, is_lone_node));
-            }
-            return Ok(exported);
-        };
+        export: &Export,
+    ) -> Result<Vec<String>, BackendError> {
         // Only `lockctl` needs this script, so managers don't hash it when they start.
         let script = &Script::new(script_texts::EXPORT);
         let scan = |connection: Arc<Connection>| async move {
             self.export_server(&connection, script, export).await?;
             Ok(Found::<()>::new())
         };
-        exported.gaps = self.scan_all(scan).await?.gaps;
+        let mut gaps = self.scan_all(scan).await?.gaps;
         // No scan fails for slots that have no master.
         match self.topology.health().await {
             Ok(health) => {
                 let findings = health.findings.iter();
                 let uncovered = findings.filter(|it| matches!(it, Finding::Uncovered { .. }));
-                exported.gaps.extend(uncovered.map(Finding::to_string));
+                gaps.extend(uncovered.map(Finding::to_string));
             }
-            Err(error) if exported.gaps.is_empty() => return Err(error),
+            Err(error) if gaps.is_empty() => return Err(error),
             Err(_) => {}
         }
-        Ok(exported)
+        Ok(gaps)
     }
 
     async fn export_server(

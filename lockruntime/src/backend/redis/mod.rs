@@ -43,7 +43,7 @@ use futures_util::future;
 use redis::{Cmd, Value};
 use tokio::sync::Semaphore;
 
-use super::export::{Export, Exported};
+use super::export::{Export, Server};
 use super::patience::Patience;
 use super::{
     AcquireReply, AcquireRequest, Acquired, Backend, BackendError, BackendErrorKind, BoxFuture,
@@ -543,19 +543,30 @@ impl Backend for RedisBackend {
         Box::pin(async move { Ok(shared.left(&record, forget).await?.result) })
     }
 
+    fn read_result(&self, record: &str) -> BoxFuture<Result<Replaced, BackendError>> {
+        let shared = Arc::clone(&self.shared);
+        let record = record.to_owned();
+        Box::pin(async move { shared.call_replace(&record, &[]).await })
+    }
+
     fn replace_result(
         &self,
         record: &str,
-        replacement: Option<Replacement>,
+        Replacement { old, new }: Replacement,
     ) -> BoxFuture<Result<Replaced, BackendError>> {
         let shared = Arc::clone(&self.shared);
         let record = record.to_owned();
-        Box::pin(async move { shared.replace_result(&record, replacement).await })
+        Box::pin(async move { shared.call_replace(&record, &[&old, &new]).await })
     }
 
-    fn export_results(&self, export: Option<Export>) -> BoxFuture<Result<Exported, BackendError>> {
+    fn describe_servers(&self) -> BoxFuture<Result<Vec<Server>, BackendError>> {
         let shared = Arc::clone(&self.shared);
-        Box::pin(async move { shared.export_results(export).await })
+        Box::pin(async move { shared.describe_servers().await })
+    }
+
+    fn export_results(&self, export: Export) -> BoxFuture<Result<Vec<String>, BackendError>> {
+        let shared = Arc::clone(&self.shared);
+        Box::pin(async move { shared.export_results(&export).await })
     }
 
     fn mark(&self, record: &str) -> BoxFuture<Result<Option<Duration>, BackendError>> {

@@ -8,9 +8,7 @@ use redis::{Cmd, RedisWrite, Value};
 use super::connect::Connection;
 use super::script::Script;
 use super::{NoReply, RedisShared, arguments, keys, reply, script_texts};
-use crate::backend::{
-    AcquireRequest, AttemptEnd, BackendError, ReleaseRequest, Replaced, Replacement,
-};
+use crate::backend::{AcquireRequest, AttemptEnd, BackendError, ReleaseRequest, Replaced};
 use crate::os::clock::millis_up;
 use crate::stored::{LARGE_RESULT, LARGEST_VALUE};
 
@@ -115,17 +113,18 @@ impl RedisShared {
         }
     }
 
-    pub(super) async fn replace_result(
+    /// `results` are the arguments of `replace.lua`.
+    pub(super) async fn call_replace(
         &self,
         record: &str,
-        replacement: Option<Replacement>,
+        results: &[&[u8]],
     ) -> Result<Replaced, BackendError> {
         let mut route = self.query_route(record);
         route.large_result = LARGEST_VALUE as u64;
         let write = |_: &Connection, command: &mut Cmd| {
             keys::write_with(record, keys::ALONE, true, command);
-            if let Some(Replacement { old, new }) = &replacement {
-                command.arg(&**old).arg(&**new);
+            for result in results {
+                command.arg(*result);
             }
         };
         // Only `lockctl` needs this script, so managers don't hash it when they start.
