@@ -1,4 +1,4 @@
-//! The consumer's loop from the guide to background work, which is the same for every broker.
+//! The consumer's loop from the guide to consumers, which is the same for every broker.
 
 use std::panic::AssertUnwindSafe;
 use std::time::Duration;

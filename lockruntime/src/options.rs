@@ -114,7 +114,8 @@ pub enum OnLost {
     /// Once the process notices the loss, the function is dropped at its next `.await`, and the
     /// call returns [`LockError::Lost`](crate::LockError::Lost). If the lease expires, that is
     /// usually before another caller gets the lock. If the backend loses the lock, noticing can
-    /// take [a third of the lease](crate::guide::guarantees#what-is-not-guaranteed).
+    /// take [a third of the lease](crate::guide::guarantees#what-is-not-guaranteed), or all of it
+    /// if the process can't reach the backend.
     #[default]
     Cancel,
     /// The function keeps running without the lock, and the call returns the function's value.

@@ -122,7 +122,7 @@ impl LockManager {
     /// its TTL, as does a result that you record, and then a retry runs the function again.**
     ///
     /// `pattern`, permissions and [`gaps`](InterruptedList::gaps) work as in [`list`](Self::list).
-    /// On PostgreSQL, a mark is also a gap if a version before 0.1.8 has deleted its key's name.
+    /// On PostgreSQL, a mark is also a gap if the row with its key's name has been deleted.
     /// The claims of `within` and `transaction` are in your database, and aren't listed.
     ///
     /// # Cancel safety

@@ -5,7 +5,7 @@ use super::sqlstate::APPLY;
 use crate::health::Finding;
 
 /// For how many whole days the oldest row of `within` has been expired. Those rows have token 0. The others don't count, because
-/// `transaction` sweeps after a commit, so an idle service keeps its last rows. Version 0.1.2 could leave a row that expires at
+/// `transaction` sweeps after a commit, so an idle service keeps its last rows. A stored row can expire at
 /// `-infinity`, which has no age.
 pub(crate) const UNSWEPT_DAYS: &str = "\
 SELECT floor(date_part('epoch', now() - least(min(expires), now())) / 86400)::integer::text AS reply \

@@ -5,7 +5,7 @@
 //! needs only [`WITHIN`].
 //!
 //! Everything is in the `lockruntime` schema. A migration only adds objects, or replaces a
-//! function's body with one that is compatible with older versions.
+//! function's body with one that serves the same callers, so running instances keep working.
 
 #[cfg(feature = "postgres-no-provider")]
 pub(crate) mod checks;
@@ -54,8 +54,8 @@ pub const MIGRATIONS: &[Migration] = &[
 /// The contents of `within.sql`: the subset of the migrations that `within`, its sweep and
 /// `lockctl` need. It has no `BEGIN` or `COMMIT`.
 ///
-/// It records no migration, so you can apply all [`MIGRATIONS`] on top of it later. Its text has
-/// been frozen since 0.1.4, so your migration tool can record its checksum.
+/// It records no migration, so you can apply all [`MIGRATIONS`] on top of it later. Its text
+/// never changes, so your migration tool can record its checksum.
 pub const WITHIN: &str = include_str!("within.sql");
 
 #[cfg(test)]

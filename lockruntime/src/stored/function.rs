@@ -8,7 +8,7 @@
 //! | a hash of the type's name, for a method | both functions are methods, and it differs |
 //! | a hash of the whole path | it differs, and this process has called the function with that path. Otherwise the function has moved |
 //!
-//! Older versions expect only JSON after a result's first line. JSON may end with white space, so the two hashes follow the value as a line
+//! Only JSON may follow a result's first line. JSON may end with white space, so the two hashes follow the value as a line
 //! of 64 spaces and tabs, one for each bit.
 
 use std::sync::OnceLock;
@@ -58,7 +58,7 @@ impl Function {
         let header = header.unwrap_or_default();
         let is_of_job = header.strip_suffix(b" ") == Some(Self::JOB.name.as_bytes());
         if call.function == Self::JOB {
-            // A period that an older version has stored has neither a name nor a fingerprint.
+            // A stored period can also have neither a name nor a fingerprint.
             !is_of_job && header != b" "
         } else {
             // An operator's call takes no effects, and reads every result.

@@ -5,7 +5,7 @@
 //!
 //! A *claim* stands in the place of a result, and says that the function has begun. The database writes it as `claim-` and the names of the
 //! transaction and the call. If `transaction` has to write it again, it has the function's name and the fingerprint, no value, and a line
-//! of blanks. Older versions read that as a result without a value.
+//! of blanks. Only that line tells it from a result without a value.
 
 mod effects;
 mod function;

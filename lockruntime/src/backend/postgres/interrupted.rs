@@ -94,8 +94,8 @@ pub(super) async fn list(pool: &Pool, listing: &Listing) -> Result<InterruptedLi
     if nameless > 0 {
         list.gaps.push(format!(
             "PostgreSQL at {} no longer has the names of {nameless} marked keys, of any app and \
-             env, because a version before 0.1.8 has deleted them; the marks still work, and a \
-             key is listed again after its next call",
+             env, because their rows were deleted; the marks still work, and a key is listed \
+             again after its next call",
             pool.connector().name()
         ));
     }

@@ -18,7 +18,7 @@ use crate::telemetry;
 /// An `Err` from a function with `once` normally permits a retry. That is wrong if the bank has
 /// charged and only its reply timed out. After `start_effect`, an `Err` or a response that isn't
 /// stored leaves a mark, as a crash does. A retry with `on_interrupted = "refuse"` is then refused
-/// until you [`resolve`](crate::LockManager::resolve) the mark or its TTL ends, and any other retry
+/// until you [`resolve`](crate::LockManager::resolve) the mark or its TTL ends, and one with `"run"`
 /// sees [`was_interrupted`](crate::HeldLock::was_interrupted).
 ///
 /// **Start one effect for each request that you send**, right before you send it. If you retry a

@@ -5,7 +5,7 @@
 //! [`write`] reads the value back, and refuses it unless the copy has the same [`Digest`].
 //!
 //! `Some(())` is the usual value with `mode = "skip"`, so a value that is `null` as a whole is kept: it has one space in front for each
-//! `Some`. Older versions ignore the spaces.
+//! `Some`. That is still valid JSON, so a reader that ignores the spaces gets `null`.
 
 use serde::de::{Deserialize, DeserializeOwned, Deserializer, Visitor};
 use serde::ser::{Error as _, Serialize};

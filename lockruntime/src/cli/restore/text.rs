@@ -1,4 +1,4 @@
-//! The report for people. The runbook relies on the first words of its last line.
+//! The report for people. `guide::recovery` relies on the first words of its last line.
 
 use std::io::{self, Write};
 

@@ -54,7 +54,7 @@ struct Entry {
     /// See [`Fingerprint::form`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
     form: Option<String>,
-    /// See [`Fingerprint::path`]. Entries of 0.1.3 and earlier have none, and match every path.
+    /// See [`Fingerprint::path`]. A stored entry without one matches every path.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     path: Option<String>,
 }

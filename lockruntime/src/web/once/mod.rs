@@ -86,7 +86,7 @@ fn write_response(recorded: Option<&Recorded>) -> Written {
 
 fn read_response<R: From<Replay>>(json: &[u8]) -> Result<R> {
     let stored: StoredResponse = serde_json::from_slice(json)?;
-    // Results of earlier releases have cookies.
+    // A stored response can contain cookies, which only its first client may get.
     Ok(Replay::from(stored.without_cookies()).into())
 }
 
