@@ -4,10 +4,11 @@
 //! cargo run -p examples --features boletos --example boletos
 //! ```
 //!
-//! That needs no server, and ends by itself. To send your own requests, start the bank, and then
-//! the service in either framework:
+//! That needs no server, and ends by itself. To send your own requests, start Redis and the
+//! bank, and then the service in either framework:
 //!
 //! ```text
+//! redis-server --appendonly yes
 //! cargo run -p examples --features boletos --example boletos -- --bank
 //! export BANK_URL=http://127.0.0.1:4000 LOCK_URL='redis://127.0.0.1:6379?app=boletos&env=dev'
 //! cargo run -p examples --features boletos --example boletos_axum
