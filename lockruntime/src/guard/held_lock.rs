@@ -38,11 +38,7 @@ use crate::watchdog::{Watchdog, WeakWatchdog};
 ///         // before a long step that blocks its thread
 ///         lock.extend(Duration::from_secs(120)).await?;
 ///     }
-///     // The rest needs no lock, and must also run if the release isn't confirmed in time.
-///     match lock.release().await {
-///         Err(error @ (LockError::Lost { .. } | LockError::HoldCapReached { .. })) => Err(error),
-///         _ => Ok(()),
-///     }
+///     lock.release().await // The rest needs no lock.
 /// };
 /// locks.lock("boleto:42").run(work).await??;
 /// # Ok(()) }

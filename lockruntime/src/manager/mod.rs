@@ -104,7 +104,7 @@ use crate::watchdog::Watchdog;
 /// | Get the one that they would use | [`current`] |
 /// | Lock without the attribute | [`lock`], [`lock_all`] |
 /// | Run a scheduled job or a leader | [`every`], [`leader`] |
-/// | Let `once` finish if its caller is dropped | [`run_to_end`] |
+/// | Let locked work finish if its caller is dropped | [`run_to_end`] |
 /// | Shut down | [`serve`], [`shutdown`], [`blocking_shutdown`] |
 /// | Notice a shutdown | [`is_shutting_down`], [`shutdown_requested`] |
 /// | Set up and check the backend | [`migrate`], [`health`], [`server_info`], [`capabilities`] |
@@ -478,8 +478,9 @@ impl LockManager {
     /// drains the server's requests first and then calls this.
     ///
     /// * New and waiting calls return [`LockError::ShuttingDown`] immediately. A running function
-    ///   can still acquire the other locks that it needs, and so can the rest of a future in
-    ///   [`run_to_end`](Self::run_to_end). A batch job therefore has to check
+    ///   can still acquire the other locks that it needs, and so can a future in
+    ///   [`run_to_end`](Self::run_to_end) after a function with `once` has started in it, or under
+    ///   `serve`, after it has acquired any lock. A batch job therefore has to check
     ///   [`is_shutting_down`](Self::is_shutting_down) itself.
     /// * Functions that hold a lock can run until one second of the budget is left, or for 80% of a
     ///   budget below 5 s. Then they are cancelled, their locks are released, and their calls

@@ -17,7 +17,7 @@ fn main() -> Result<ExitCode, lockruntime::ConfigError> {
         Err(error) if error.is_busy() => (75, format!("{error:#}")), // try again later
         Err(error) => (1, format!("{error:#}")),
     };
-    eprintln!("{error}");
+    eprintln!("{error:#}");
     Ok(ExitCode::from(code))
 }
 // End guards.md
