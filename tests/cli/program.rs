@@ -66,11 +66,16 @@ fn an_empty_variable_counts_as_unset() {
         let names = [("LOCK_APP", "shop"), ("LOCK_ENV", "qa")];
         assert_eq!(run(&names, words), (Some(0), String::new()), "{words:?}");
     }
+    let named = format!("{plain}?app=shop&env=prod");
+    let agreeing = [("LOCK_URL", &*named), ("LOCK_ENV", "prod")];
+    assert_eq!(run(&agreeing, &["ls"]), (Some(0), String::new()));
     for (variables, name) in [
         (&[("LOCK_URL", "")][..], "LOCK_URL"),
         (&[("LOCK_URL", "")], "none://"),
         (&[("LOCK_URL", "redis://:a#b@host")], "LOCK_URL"),
         (&[("LOCK_URL", "http://host")], "LOCK_URL"),
+        (&[("LOCK_URL", &*named), ("LOCK_ENV", "staging")], "differ"),
+        (&[("LOCK_URL", &*named), ("LOCK_APP", "other")], "differ"),
         (&[("LOCK_URL", plain), ("LOCK_APP", "a:b")], "LOCK_APP"),
         (&[("LOCK_URL", plain), ("LOCK_ENV", " ")], "LOCK_ENV"),
     ] {

@@ -1,4 +1,5 @@
-//! A handler charges, and then its release isn't confirmed. No response may deny that charge.
+//! A handler charges, and then its release isn't confirmed. No response may deny that charge, or invite
+//! a retry of it.
 
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
@@ -46,17 +47,12 @@ impl Shop {
             _ => self.pay_with_guard(&["boleto", "account"]).await,
         };
         self.proxy.heal();
-        let error = paid.unwrap_err();
-        assert!(matches!(error, LockError::Backend { .. }) && error.is_retryable());
-        let problem = LockProblem::from(&error);
-        assert_eq!(problem.status(), 503);
-        assert_eq!(problem.problem_type(), "urn:problem-type:lock-not-released");
-        Err(error)
+        paid.map(|()| "paid")
     }
 }
 
 /// Sends a request and its retry to each framework, and returns the charges on each.
-async fn count_charges(form: &'static str, store_if: Option<fn(u16, bool) -> bool>) -> Vec<u32> {
+async fn count_charges(form: &'static str) -> Vec<u32> {
     let server = RedisServer::start();
     let proxy = Proxy::before(&server.address());
     let builder = calls::patient(server.manager_builder());
@@ -66,10 +62,7 @@ async fn count_charges(form: &'static str, store_if: Option<fn(u16, bool) -> boo
         proxy,
         charges: AtomicU32::new(0),
     });
-    let settings = Settings {
-        store_if,
-        ..Settings::default()
-    };
+    let settings = Settings::default();
     let paying_shop = Arc::clone(&shop);
     let pay = move || Arc::clone(&paying_shop).pay(form);
     let axum = axum::Router::new().fallback(pay.clone());
@@ -83,8 +76,7 @@ async fn count_charges(form: &'static str, store_if: Option<fn(u16, bool) -> boo
     for site in sites.await {
         for _ in 0..2 {
             let answer = site.post("/pay", "8e03", &[], "").await;
-            answer.assert_problem(503, "urn:problem-type:lock-not-released");
-            assert!(answer.text().contains("This step ran"), "{}", answer.text());
+            assert_eq!(answer.text(), "paid");
         }
         charges.push(shop.charges.swap(0, SeqCst));
     }
@@ -92,16 +84,10 @@ async fn count_charges(form: &'static str, store_if: Option<fn(u16, bool) -> boo
 }
 
 #[tokio::test]
-async fn a_layer_that_stores_everything_charges_once() {
+async fn an_unconfirmed_release_fails_no_request_so_its_retry_is_replayed() {
     for form in ["attribute", "guard", "list"] {
-        let charges = count_charges(form, Some(|_, _| true)).await;
-        assert_eq!(charges, [1, 1], "{form}");
+        assert_eq!(count_charges(form).await, [1, 1], "{form}");
     }
-}
-
-#[tokio::test]
-async fn the_default_rule_stores_no_503_so_a_retry_runs_again() {
-    assert_eq!(count_charges("guard", None).await, [2, 2]);
 }
 
 #[tokio::test(start_paused = true)]

@@ -229,8 +229,10 @@ async fn the_manager_is_evaluated_even_if_when_is_false() {
 async fn a_manager_with_its_own_app_shares_locks_between_applications() {
     const URL: &str = "LIBRARY_TEST_URL";
     let build_managers = |url: &str| {
-        let builder = || calls::patient(LockManager::builder().url(url));
-        [builder().app("cache"), builder()].map(|builder| builder.build().unwrap())
+        let builder = || calls::patient(LockManager::builder().url(url).environment("prod"));
+        let application = std::env::var("LOCK_APP").unwrap_or("first-application".to_owned());
+        [builder().app("cache"), builder().app(&application)]
+            .map(|builder| builder.build().unwrap())
     };
     if let Ok(url) = std::env::var(URL) {
         for (locks, is_shared) in build_managers(&url).iter().zip([true, false]) {

@@ -118,7 +118,7 @@ async fn a_client_that_gives_up_twice_is_charged_once() {
         ("actix", Close::Fin),
         ("actix", Close::Rst),
     ] {
-        let (redis, (bank, mut held)) = (RedisServer::start(), Bank::open().await);
+        let (redis, (bank, mut held)) = (RedisServer::start_durable(), Bank::open().await);
         let (raw, service) = (
             redis.raw(),
             Service::start(framework, &redis, &bank, timing::long_lease()),
@@ -151,7 +151,7 @@ async fn pay_all(
     lease: Duration,
     end: fn(&mut Child),
 ) -> (BTreeMap<u64, Vec<bool>>, Vec<(u64, Response)>) {
-    let (redis, (bank, mut held)) = (RedisServer::start(), Bank::open().await);
+    let (redis, (bank, mut held)) = (RedisServer::start_durable(), Bank::open().await);
     let start = |number: usize| Service::start(["axum", "actix"][number % 2], &redis, &bank, lease);
     let mut services: Vec<_> = (0..4).map(start).collect();
     let addresses = Mutex::new(

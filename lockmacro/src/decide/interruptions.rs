@@ -9,9 +9,13 @@ use crate::decide::mistake::Mistake;
 use crate::parse::allow::Check;
 use crate::parse::args::Args;
 use crate::parse::argument::Argument;
+use crate::tokens::{mentions, regrouped};
 
-/// `effect` is the place where the body calls `start_effect`.
-pub(super) fn check(args: &Args, effect: Option<Span>) -> Option<Mistake> {
+/// tokio's functions, and actix-web's `web::block`.
+const SPAWNS: [&str; 4] = ["spawn", "spawn_blocking", "spawn_local", "block"];
+
+pub(super) fn check(args: &Args, body: &TokenStream) -> Option<Mistake> {
+    let effect = find_effect(body.clone());
     if args.has(Argument::Within) {
         return Some(Mistake::unless(
             "the effect belongs to a caller with `once` and `on_interrupted`",
@@ -34,14 +38,20 @@ pub(super) fn check(args: &Args, effect: Option<Span>) -> Option<Mistake> {
              before that work. Write `on_interrupted = \"run\"` for work that is safe to repeat, \
              or that checks `was_interrupted`",
         )),
-        Some(at) if args.refuses_if_interrupted && effect.is_none() => Some(Mistake::unless(
-            "a function that this one calls starts the effect",
-            Check::EffectInHelper,
-            at,
-            "\"refuse\" needs `start_effect` in this function, or an `Err` permits a retry: if \
+        Some(at)
+            if args.refuses_if_interrupted
+                && find_effect(without_spawned(body.clone())).is_none() =>
+        {
+            Some(Mistake::unless(
+                "a function that this one calls starts the effect",
+                Check::EffectInHelper,
+                at,
+                "\"refuse\" needs `start_effect` in this function, or an `Err` permits a retry: if \
              the bank charges and then times out, that retry pays again. Call \
-             `lockruntime::start_effect()` right before the work that must never repeat",
-        )),
+             `lockruntime::start_effect()` right before the work that must never repeat, and \
+             before you spawn that work, because a spawned task has no mark",
+            ))
+        }
         Some(_) => None,
     }
 }
@@ -70,6 +80,26 @@ pub(super) fn find_effect(tokens: TokenStream) -> Option<Span> {
     None
 }
 
+/// Drops the code of spawned tasks, whose effects belong to no function unless they have a `scope`.
+fn without_spawned(tokens: TokenStream) -> TokenStream {
+    let mut follows_spawn = false;
+    let filter = |token| {
+        let is_spawn =
+            matches!(&token, TokenTree::Ident(word) if SPAWNS.iter().any(|it| word == it));
+        let is_task = std::mem::replace(&mut follows_spawn, is_spawn);
+        match token {
+            TokenTree::Group(task) if is_task && !mentions(task.stream(), &|it| it == "scope") => {
+                None
+            }
+            TokenTree::Group(group) => {
+                Some(regrouped(&group, without_spawned(group.stream())).into())
+            }
+            token => Some(token),
+        }
+    };
+    tokens.into_iter().filter_map(filter).collect()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -78,7 +108,20 @@ mod tests {
     fn a_function_states_its_choice_unless_its_work_rolls_back() {
         let effect = "if due { lockruntime::start_effect(); }";
         let import = "use lockruntime::start_effect; charge()";
+        let spawned = "{ tokio::task::spawn_blocking(move || { start_effect(); charge() }).await }";
+        let scoped = "tokio::spawn(locks.scope(async { start_effect(); })).await";
         for (arguments, body, words) in [
+            (
+                "once = '1h', on_interrupted = 'refuse'",
+                spawned,
+                "before you spawn",
+            ),
+            ("once = '1h', on_interrupted = 'refuse'", scoped, ""),
+            (
+                "once = '1h', transaction = tx",
+                spawned,
+                "needs `on_interrupted`",
+            ),
             ("once = '1h'", "", "needs `on_interrupted`"),
             ("once = '1h'", effect, "needs `on_interrupted`"),
             (
@@ -106,7 +149,7 @@ mod tests {
         ] {
             let tokens = arguments.replace('\'', "\"").parse().unwrap();
             let args = Args::parse(tokens, &mut Vec::new());
-            let found = check(&args, find_effect(body.parse().unwrap()));
+            let found = check(&args, &body.parse().unwrap());
             let message = found.map(|it| it.to_string()).unwrap_or_default();
             assert!(message.contains(words), "{arguments}: {message}");
             assert_eq!(message.is_empty(), words.is_empty(), "{arguments}");

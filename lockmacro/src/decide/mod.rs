@@ -97,7 +97,7 @@ fn check_body(args: &Args, function: &Function) -> Vec<Error> {
     let effect = interruptions::find_effect(body.clone());
     let below: Vec<Args> = locks_below(function).collect();
     let own = [
-        interruptions::check(args, effect),
+        interruptions::check(args, &body),
         other_macros::check_permissions(args, function),
     ];
     let own = own.into_iter().flatten();

@@ -10,6 +10,7 @@ use syn::{FnArg, Pat, Type};
 
 use crate::decide::mistake::Mistake;
 use crate::decide::variables::{SCALARS, find_wrapped, is_id};
+use crate::parse::allow::Check;
 use crate::parse::args::Args;
 use crate::parse::argument::Argument;
 use crate::parse::pattern;
@@ -17,8 +18,8 @@ use crate::parse::signature::{Function, ungrouped};
 use crate::parse::spelling::listed;
 use crate::tokens::mentions;
 
-/// Numbers, texts and ids, besides `SCALARS` and the types whose names end in `Id`.
-const VALUES: [&str; 7] = [
+/// Numbers, texts, ids and raw bodies, besides `SCALARS` and the types whose names end in `Id`.
+const VALUES: [&str; 9] = [
     "f32",
     "f64",
     "char",
@@ -26,6 +27,24 @@ const VALUES: [&str; 7] = [
     "BigDecimal",
     "BigInt",
     "Ulid",
+    "Bytes",
+    "Value",
+];
+
+/// Names of arguments, also with `_id`, for which a shared result shows one person another's data.
+const OWNERS: [&str; 3] = ["user", "tenant", "customer"];
+
+/// Words in the names of values that usually change between retries.
+const VOLATILE: [&str; 9] = [
+    "attempt",
+    "attempts",
+    "retry",
+    "retries",
+    "trace",
+    "correlation",
+    "request",
+    "token",
+    "timestamp",
 ];
 
 /// Methods that return the whole value in another form.
@@ -43,10 +62,10 @@ enum Content {
     Fields,
 }
 
-/// `placeholders` are those of the key, such as `order.id`.
+/// `placeholders` are those of the key and the fingerprint, such as `order.id`.
 pub(super) fn check(args: &Args, function: &Function, placeholders: &[String]) -> Option<Mistake> {
     let once = args.span(Argument::Once)?;
-    if args.has(Argument::Fingerprint) {
+    if args.has(Argument::Fingerprint) && args.fingerprint.is_none() {
         return None;
     }
     let uses = collect_uses(args, placeholders);
@@ -56,25 +75,49 @@ pub(super) fn check(args: &Args, function: &Function, placeholders: &[String]) -
             find_missing(&typed.pat, &typed.ty, Content::Unknown, &uses, &mut missing);
         }
     }
-    (!missing.is_empty()).then(|| Mistake::new(once, &describe(&missing)))
+    if args.fingerprint.is_none() {
+        return (!missing.is_empty()).then(|| Mistake::new(once, &describe(&missing)));
+    }
+    // A fingerprint may leave values out on purpose, such as a trace id, but hardly the user.
+    let (owner, _) = missing.iter().find(|(name, content)| {
+        *content == Content::Value && OWNERS.contains(&name.trim_end_matches("_id"))
+    })?;
+    let message = format!(
+        "`{owner}` is in neither the key nor the fingerprint, so a call for another `{owner}` would \
+         get the first one's result. Add it to the key if each has its own ids, or else to the \
+         fingerprint"
+    );
+    let exception = "they may all see that result";
+    Some(Mistake::with_unsafe_edit(
+        exception,
+        Check::SharedResult,
+        once,
+        &message,
+    ))
 }
 
 fn describe(missing: &[(String, Content)]) -> String {
     let names: Vec<&str> = missing.iter().map(|(name, _)| name.as_str()).collect();
-    let spell = |(name, content): &(String, Content)| match content {
-        Content::Value => format!("&{name}"),
-        _ => format!("&{name}.…"),
-    };
-    let mut edit = missing.iter().map(spell).collect::<Vec<_>>().join(", ");
-    if missing.len() > 1 || edit.ends_with('…') {
-        edit = format!("({edit})");
+    let mut parts = Vec::new();
+    for (name, content) in missing {
+        if *content != Content::Value {
+            parts.push(format!("&{name}.…"));
+        } else if !name.split('_').any(|word| VOLATILE.contains(&word)) {
+            parts.push(format!("&{name}"));
+        }
     }
+    let edit = match &*parts {
+        [] => "(…)".to_owned(),
+        [value] if !value.ends_with('…') => value.clone(),
+        parts => format!("({})", parts.join(", ")),
+    };
     format!(
         "`once` needs a `fingerprint`, because the key doesn't cover {}: a call for another amount \
          or from another user would get the first call's result, without running. List the values \
          and fields that every retry repeats, as in `fingerprint = {edit}`, and leave out what \
          changes between retries, such as a trace id or a redelivery's count. If nothing is left, \
-         write `fingerprint = false`",
+         write `fingerprint = false`. A value that tells two payments apart, such as a tenant, \
+         belongs in the key instead; in a running service, see `lockruntime::guide::key_changes`",
         listed(&names, "and")
     )
 }
@@ -97,7 +140,7 @@ fn collect_uses(args: &Args, placeholders: &[String]) -> Vec<Use> {
             uses.push(Use { variable, field });
         }
     }
-    for expression in args.with.expressions() {
+    for expression in args.with.expressions().chain(args.fingerprint_value()) {
         collect_from_tokens(expression.to_token_stream(), &mut uses);
     }
     uses
@@ -170,6 +213,10 @@ fn find_missing(
                 let content = match content {
                     Content::Value => Content::Value,
                     _ if is_id(&name.unraw().to_string()) => Content::Value,
+                    // The pattern has already taken a field out of its struct.
+                    _ if has_fields && matches!(pattern, Pat::Struct(_)) && !is_read(name) => {
+                        Content::Value
+                    }
                     _ if has_fields => Content::Fields,
                     _ => continue,
                 };
@@ -201,7 +248,11 @@ fn is_covered(name: &Ident, content: Content, ty: &Type, uses: &[Use]) -> bool {
 
 fn classify(ty: &Type) -> Content {
     let path = match ungrouped(ty) {
+        // The function writes to this, so it is no part of the request.
+        Type::Reference(reference) if reference.mutability.is_some() => return Content::Unknown,
         Type::Reference(reference) => return classify(&reference.elem),
+        Type::Slice(list) => return classify(&list.elem),
+        Type::Array(list) => return classify(&list.elem),
         Type::Tuple(tuple) if tuple.elems.iter().any(|it| classify(it) >= Content::Value) => {
             return Content::Fields;
         }
@@ -220,7 +271,7 @@ fn classify(ty: &Type) -> Content {
         ("Path", Some(Content::Value)) => Content::Value,
         ("Path", Some(_)) => Content::Fields,
         (
-            "Option" | "Result" | "Box" | "Arc" | "Rc" | "Cow" | "Extension" | "ReqData",
+            "Option" | "Result" | "Vec" | "Box" | "Arc" | "Rc" | "Cow" | "Extension" | "ReqData",
             Some(inner),
         ) => inner,
         (name, _) if name.ends_with("Pool") => Content::State,
@@ -274,12 +325,19 @@ mod tests {
             ("id", "id: u64, Json(order): Json<Order>", "(&order.…)"),
             ("id", "id: u64, form: web::Form<Order>", "(&form.…)"),
             ("id", "id: u64, page: Option<Query<Page>>", "(&page.…)"),
+            ("id", "Json(Order { id, items, .. }): Json<Order>", "&items"),
+            ("id", "Order { id, items }: Order", "&items"),
             (
                 "id",
-                "Json(Order { id, items, .. }): Json<Order>",
-                "(&items.…)",
+                "id: u64, body: Bytes, ids: &[u64], tags: Vec<String>",
+                "(&body, &ids, &tags)",
             ),
-            ("id", "Order { id, items }: Order", "(&items.…)"),
+            (
+                "id",
+                "id: u64, cents: u64, attempt: u32, trace_id: &str",
+                "&cents",
+            ),
+            ("id", "id: u64, request_id: RequestId", "(…)"),
             ("order.id", "order: &Order", "(&order.…)"),
             ("order.id()", "order: &Order", "(&order.…)"),
             ("path.0", "path: Path<(u64, u64)>", "(&path.…)"),
@@ -291,11 +349,33 @@ mod tests {
     }
 
     #[test]
+    fn a_fingerprint_that_leaves_the_user_out_is_no_excuse() {
+        for (fingerprint, parameters, is_mistake) in [
+            ("cents", "id: u64, cents: u64, user: &str", true),
+            ("cents", "id: u64, cents: u64, tenant_id: TenantId", true),
+            ("(cents, &user)", "id: u64, cents: u64, user: &str", false),
+            (
+                "(cents, user.len())",
+                "id: u64, cents: u64, user: &str",
+                false,
+            ),
+            ("false", "id: u64, user: &str", false),
+        ] {
+            let tokens = format!("once = \"1h\", fingerprint = {fingerprint}");
+            let args = Args::parse(tokens.parse().unwrap(), &mut Vec::new());
+            let item = format!("async fn f({parameters}) {{}}");
+            let function = Function::read(item.parse().unwrap()).unwrap();
+            let mistake = check(&args, &function, &["id".to_owned()]);
+            assert_eq!(mistake.is_some(), is_mistake, "{fingerprint}: {parameters}");
+        }
+    }
+
+    #[test]
     fn state_and_what_the_key_covers_need_no_fingerprint() {
         for (placeholders, parameters) in [
             (
                 "id",
-                "&self, bank: &Bank, db: PgPool, id: u64, dry: bool, _: u64",
+                "&self, bank: &Bank, db: PgPool, id: u64, dry: bool, _: u64, log: &mut Vec<u8>",
             ),
             (
                 "id",

@@ -17,18 +17,20 @@ pub(crate) enum Check {
     OnceBelow,
     ReleaseBeforeCommit,
     ResultBeforeCommit,
+    SharedResult,
     StackedKeys,
     UnusedTransaction,
 }
 
 impl Check {
-    const ALL: [Self; 8] = [
+    const ALL: [Self; 9] = [
         Self::EffectInHelper,
         Self::EffectOfCaller,
         Self::LiteralText,
         Self::OnceBelow,
         Self::ReleaseBeforeCommit,
         Self::ResultBeforeCommit,
+        Self::SharedResult,
         Self::StackedKeys,
         Self::UnusedTransaction,
     ];
@@ -41,6 +43,7 @@ impl Check {
             Self::OnceBelow => "once_below",
             Self::ReleaseBeforeCommit => "release_before_commit",
             Self::ResultBeforeCommit => "result_before_commit",
+            Self::SharedResult => "shared_result",
             Self::StackedKeys => "stacked_keys",
             Self::UnusedTransaction => "unused_transaction",
         }

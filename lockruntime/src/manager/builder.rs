@@ -4,9 +4,9 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::naming::Naming;
+use super::naming::{self, Naming};
 use super::storage::{NO_STORAGE, Opened, Storage};
-use super::variable::{set, variable};
+use super::variable::set;
 use crate::backend::Backend;
 use crate::error::ConfigError;
 use crate::manager::{Inner, LockManager};
@@ -112,8 +112,8 @@ impl LockManagerBuilder {
     /// Sets the application name, which is part of every key.
     ///
     /// All programs that share locks must use the same name. It can contain letters, digits, `.`,
-    /// `_` and `-`. Defaults to the URL's `app` parameter, then `LOCK_APP`. Without any of them,
-    /// [`build`](Self::build) fails, unless the locks stay in this process.
+    /// `_` and `-`. Defaults to the URL's `app` parameter or `LOCK_APP`, which must not differ.
+    /// Without a name, [`build`](Self::build) fails, unless the locks stay in this process.
     pub fn app(mut self, app: &str) -> Self {
         self.app = set(app);
         self
@@ -123,7 +123,7 @@ impl LockManagerBuilder {
     ///
     /// Give each environment its own, or production can replay a result of staging. It can contain
     /// the same characters as [`app`](Self::app), and is required like that name. Defaults to the
-    /// URL's `env` parameter, then `LOCK_ENV`.
+    /// URL's `env` parameter or `LOCK_ENV`, which must not differ.
     pub fn environment(mut self, environment: &str) -> Self {
         self.environment = set(environment);
         self
@@ -350,17 +350,13 @@ impl LockManagerBuilder {
         let has_storage = url.as_ref().is_none_or(|url| url.scheme != NO_STORAGE);
         let has_url = url.is_some();
         let (url_app, url_environment) = url.map_or((None, None), |url| (url.app, url.environment));
-        let app = match (self.app, url_app) {
-            (Some(app), _) => Some(("app", app)),
-            (None, Some(app)) => Some(("lock URL's app", app)),
-            (None, None) => variable("LOCK_APP")?.map(|app| ("variable LOCK_APP", app)),
+        let app = match self.app {
+            Some(app) => Some(("app", app)),
+            None => naming::APP.choose(url_app)?,
         };
-        let environment = match (self.environment, url_environment) {
-            (Some(environment), _) => Some(("environment", environment)),
-            (None, Some(environment)) => Some(("lock URL's env", environment)),
-            (None, None) => {
-                variable("LOCK_ENV")?.map(|environment| ("variable LOCK_ENV", environment))
-            }
+        let environment = match self.environment {
+            Some(environment) => Some(("environment", environment)),
+            None => naming::ENVIRONMENT.choose(url_environment)?,
         };
         let missing = match (&app, &environment) {
             (None, None) => Some("`app` and no `env`"),

@@ -5,6 +5,7 @@ use std::cell::Cell;
 use std::fmt::{self, Write};
 use std::sync::Arc;
 
+use super::variable::variable;
 use crate::backend::Holder;
 use crate::error::ConfigError;
 use crate::key::LockKey;
@@ -15,6 +16,41 @@ use crate::token::ProcessId;
 /// The names of a manager that needs none. Stored data of a manager that was given none has them too.
 const DEFAULT_APP: &str = "app";
 const DEFAULT_ENVIRONMENT: &str = "prod";
+
+/// Where a name can come from besides the builder, as errors call those places.
+pub(super) struct NameSources {
+    parameter: &'static str,
+    variable: &'static str,
+}
+
+pub(super) const APP: NameSources = NameSources {
+    parameter: "lock URL's app",
+    variable: "LOCK_APP",
+};
+pub(super) const ENVIRONMENT: NameSources = NameSources {
+    parameter: "lock URL's env",
+    variable: "LOCK_ENV",
+};
+
+impl NameSources {
+    /// Returns the name and its place. Neither place may win a conflict, because staging could then
+    /// get production's name from a shared URL, or a running service another one than before.
+    pub(super) fn choose(
+        &self,
+        in_url: Option<String>,
+    ) -> Result<Option<(&'static str, String)>, ConfigError> {
+        match (in_url, variable(self.variable)?) {
+            (Some(one), Some(other)) if one != other => Err(ConfigError::new(format!(
+                "the {} and the variable {} differ; remove one. Keep the name that this service \
+                 has used so far, which its log has in the line \"lock manager started\", because \
+                 another one would split its locks and lose its results",
+                self.parameter, self.variable
+            ))),
+            (Some(name), _) => Ok(Some((self.parameter, name))),
+            (None, name) => Ok(name.map(|name| (self.variable, name))),
+        }
+    }
+}
 
 /// The prefix of all keys, and the constant fields of this process's records.
 pub(crate) struct Naming {

@@ -41,7 +41,8 @@ impl Bank {
     once = "7d",
     // On the page: on_interrupted = "refuse",
     on_interrupted = "run",
-    fingerprint = cents,
+    // On the page: fingerprint = cents,
+    fingerprint = false,
     wait = "8s"
 )]
 async fn charge_once(bank: &Bank, id: u64, cents: u64) -> Result<Receipt, PayError> {

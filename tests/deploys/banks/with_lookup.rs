@@ -11,7 +11,7 @@ use crate::payments::PayError;
     key = "boleto:<id>",
     once = "7d",
     on_interrupted = "run",
-    fingerprint = cents,
+    fingerprint = false,
     guard = lock,
     wait = "8s"
 )]

@@ -33,7 +33,7 @@ fn the_example_has_the_migrations_of_the_page() {
 async fn it_refuses_bad_requests_and_starts_no_thread() {
     let (url, db) = database("service", &MIGRATIONS).await;
     let first = Instance::start("within", &url, None).await;
-    for (key, id) in [("8e03", 1), ("\"8e03\"", 1), ("a:b", 2)] {
+    for (key, id) in [("8e03", 1), ("\"8e03\"", 1), ("a:b", 2), ("cobrança-17", 3)] {
         assert_eq!(
             first.pay(key, "990").await,
             (200, format!("payment {id}\n"))
@@ -41,12 +41,12 @@ async fn it_refuses_bad_requests_and_starts_no_thread() {
     }
     assert_eq!(first.pay("8e03", "991").await.0, 422);
     assert_eq!(first.pay("negative", "-5").await.0, 422);
-    for key in ["", "\"\"", "cobrança-17"] {
+    for key in ["", "\"\""] {
         assert_eq!(first.pay(key, "990").await.0, 400, "{key}");
     }
     assert_eq!(first.post("/users/7/payments", &[], "990").await.0, 400);
     let cents = column(&db, "SELECT cents::text FROM payments").await;
-    assert_eq!(cents, ["990", "990"]);
+    assert_eq!(cents, ["990", "990", "990"]);
 
     #[cfg(target_os = "linux")]
     for thread in std::fs::read_dir(format!("/proc/{}/task", first.process.id())).unwrap() {

@@ -15,6 +15,10 @@ use super::{find_code, patient};
 const BUILD: &str =
     "FROM pg_stat_activity WHERE query LIKE 'CREATE INDEX%' AND wait_event_type = 'Lock'";
 
+/// The lock's backend is in the same database, and can briefly wait for an advisory lock too.
+const NEXT_MIGRATOR: &str = "FROM pg_stat_activity WHERE wait_event = 'advisory' \
+                             AND query LIKE '%pg_advisory_lock(%'";
+
 /// Returns the name of the page's index, or of a second one that a later release adds.
 fn index_name(number: usize) -> &'static str {
     match number {
@@ -168,11 +172,7 @@ async fn a_crashed_instances_build_that_deadlocks_with_the_next_start_is_not_rec
     let mut sql = server.sql(DATABASE);
     sql.run("ALTER ROLE postgres SET deadlock_timeout = '1h'");
     let commit = async {
-        until_found(
-            &server,
-            "FROM pg_stat_activity WHERE wait_event = 'advisory'",
-        )
-        .await;
+        until_found(&server, NEXT_MIGRATOR).await;
         writer.run("COMMIT");
     };
     let next = async { tokio::join!(start_up(&server, &joined, 1), commit).0 };

@@ -43,10 +43,15 @@ async fn the_example_makes_one_order_for_each_user_and_key() {
     assert_eq!(order("8", "8e03", 990).await.1, "order 2\n");
     assert_eq!(order("7", "8e03", 5).await.0, 422);
     assert_eq!(order("7", "\"8e03\"", 990).await.1, "order 1\n");
-    assert_eq!(order("7", "cobrança-17", 990).await.0, 400);
+    for _ in 0..2 {
+        assert_eq!(order("7", "cobrança-17", 990).await.1, "order 3\n");
+    }
     assert_eq!(order("7", "", 990).await.0, 400);
     assert_eq!(order("nobody", "8e03", 990).await.0, 401);
-    assert_eq!(sql.run("SELECT buyer FROM orders ORDER BY id"), ["7", "8"]);
+    assert_eq!(
+        sql.run("SELECT buyer FROM orders ORDER BY id"),
+        ["7", "8", "7"]
+    );
     service.terminate();
     assert!(service.wait().success());
 }

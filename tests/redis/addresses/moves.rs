@@ -13,7 +13,7 @@ async fn assert_reports_split(site: &Site, locks: &LockManager) {
     let other = format!("now leads to another master, 127.0.0.3:{}", site.port);
     for lines in [site.warnings(), problems(locks).await] {
         assert!(
-            matches!(&*lines, [line] if line.contains(&other) && line.contains("runbook")),
+            matches!(&*lines, [line] if line.contains(&other) && line.contains("guide::recovery")),
             "{lines:?}"
         );
     }

@@ -59,9 +59,7 @@ async fn sentinels_and_servers_have_passwords_of_their_own() {
         .unwrap();
     let error = unknown.lock(KEY).try_acquire().await.map(drop).unwrap_err();
     assert!(
-        error
-            .to_string()
-            .contains("don't monitor a master with this name"),
+        format!("{error:#}").contains("don't monitor a master with this name"),
         "{error}"
     );
 }

@@ -214,6 +214,16 @@ async fn a_vote_that_arrives_after_its_call_has_timed_out_is_removed() {
     let (locks, rival) = (patient_manager(&masters).await, masters.manager());
     let held = rival.lock(KEY).lease(timing::long_lease());
     let held = held.acquire().await.unwrap();
+    // Each manager takes its tokens from its own estimate of the masters' clocks. The master would
+    // refuse the late vote as old, unless this one's tokens have passed the rival's.
+    let has_passed = async || {
+        let other = locks.lock("tokens").acquire().await.unwrap();
+        until_locked(&masters.servers[2], "tokens", true).await;
+        let token = other.fencing_token();
+        other.release().await.unwrap();
+        token > held.fencing_token()
+    };
+    timing::until_async("its tokens have passed the rival's", has_passed).await;
     let monitor = masters.servers[2].monitor();
     let vote = StuckVote::catch(&masters.proxies[2]);
     let error = locks.lock(KEY).wait(timing::lease()).acquire().await;

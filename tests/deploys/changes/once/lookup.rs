@@ -11,7 +11,7 @@ use crate::payments::PayError;
     key = "boleto:<id>",
     once = "7d",
     on_interrupted = "run",
-    fingerprint = cents,
+    fingerprint = false,
     guard = lock,
     wait = "8s"
 )]
@@ -23,7 +23,7 @@ pub(super) async fn charge_once(bank: &Bank, id: u64, cents: u64) -> Result<Rece
     key = "slip:<id>",
     once = "7d",
     on_interrupted = "run",
-    fingerprint = cents,
+    fingerprint = false,
     guard = lock,
     wait = "8s",
     result_name = "charge_once"
@@ -48,7 +48,7 @@ async fn charge_slip(
     key = "<prefix>:<id>",
     once = "7d",
     on_interrupted = "run",
-    fingerprint = cents,
+    fingerprint = false,
     guard = lock,
     wait = "8s",
     result_name = "charge_once"

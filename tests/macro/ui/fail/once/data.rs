@@ -1,5 +1,5 @@
 //! Data that the key lacks needs a fingerprint.
-//! Mistakes: 2.
+//! Mistakes: 3.
 
 use lockruntime::{LockError, distributed_lock};
 
@@ -28,7 +28,18 @@ async fn on_purpose(id: u64, trace: &str) -> Result<String, LockError> {
     Ok(format!("{id} {trace}"))
 }
 
+#[distributed_lock(key = "boleto:<id>", once = "24h", on_interrupted = "run", fingerprint = cents)]
+async fn for_any_user(user: &str, id: u64, cents: u64) -> Result<String, LockError> {
+    Ok(format!("{user} {id} {cents}"))
+}
+
+#[distributed_lock(key = "boleto:<id>", once = "24h", on_interrupted = "run", fingerprint = "<cents>", allow(shared_result))]
+async fn shared(user: &str, id: u64, cents: u64) -> Result<String, LockError> {
+    Ok(format!("{user} {id} {cents}"))
+}
+
 fn main() {
+    drop((for_any_user("a", 1, 2), shared("a", 1, 2)));
     let order = || Order { id: 1, cents: 2 };
     drop((values("a", 1, None), field(&order()), as_advised("a".into(), order()), on_purpose(1, "a")));
 }

@@ -11,7 +11,7 @@ use crate::payments::PayError;
     key = "boleto:<id>",
     once = "7d",
     on_interrupted = "run",
-    fingerprint = cents,
+    fingerprint = false,
     guard = lock,
     wait = "8s"
 )]
@@ -26,7 +26,7 @@ pub(super) async fn charge_once(bank: &Bank, id: u64, cents: u64) -> Result<Rece
     manager = NEW_LOCKS,
     once = "7d",
     on_interrupted = "run",
-    fingerprint = cents,
+    fingerprint = false,
     guard = lock,
     wait = "8s",
     result_name = "charge_once"
@@ -51,7 +51,7 @@ async fn charge_slip(
     key = "boleto:<id>",
     once = "7d",
     on_interrupted = "run",
-    fingerprint = cents,
+    fingerprint = false,
     guard = lock,
     wait = "8s",
     result_name = "charge_once"
