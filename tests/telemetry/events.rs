@@ -270,7 +270,8 @@ async fn a_hook_that_panics_harms_no_lock() {
     assert_eq!(logs::panics(), Vec::<String>::new());
 }
 
-/// A refused release reports its reason at once. The message for a guard that reaches its cap doesn't mention a function.
+/// A refused release returns at once, and logs its reason. The message for a guard that reaches its
+/// cap doesn't mention a function.
 #[tokio::test]
 async fn a_refused_release_and_a_guard_at_its_cap() {
     let server = RedisServer::start();
@@ -279,10 +280,13 @@ async fn a_refused_release_and_a_guard_at_its_cap() {
     let guard = locks.lock("events:refused").acquire().await.unwrap();
     let queue = wire::queue("events:refused");
     raw.run::<()>(&["SET", &queue, "something else"]);
-    let error = timing::soon("it is refused", guard.release())
-        .await
-        .unwrap_err();
-    assert!(format!("{error:#}").contains("isn't a lock"), "{error:#}");
+    let released = timing::soon("it is refused", guard.release()).await;
+    released.unwrap();
+    timing::until("its reason is logged", timing::timeout(), || {
+        let lines = logs::notices_about("events:refused");
+        lines.concat().contains("isn't a lock")
+    })
+    .await;
     raw.run::<()>(&["DEL", &queue]);
     let cap = timing::millis(20);
     let guard = locks

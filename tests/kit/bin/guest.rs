@@ -57,7 +57,7 @@ async fn main() {
     for command in std::io::stdin().lines().map_while(Result::ok) {
         match obey(&command, &mut manager).await {
             Ok(()) => println!("ok"),
-            Err(error) => println!("{error}"),
+            Err(error) => println!("{error:#}"),
         }
     }
 }
