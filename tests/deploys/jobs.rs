@@ -539,7 +539,9 @@ async fn a_period_with_a_stored_value_of_another_type_is_skipped_with_one_warnin
     spawn_job(&process, "job:typed", &journal, 1);
     sleep(PERIOD + SECOND).await;
     assert_eq!(journal.seconds_of("start"), [100]);
-    assert_eq!(warnings("job:typed", "").len(), 1);
+    let lines = warnings("job:typed", "");
+    assert_eq!(lines.len(), 1);
+    assert!(lines[0].contains(&format!("period={period}")), "{lines:?}");
 }
 
 #[tokio::test(start_paused = true)]

@@ -390,7 +390,7 @@ impl Reporter {
             Outcome::Finished => BackgroundEvent::PeriodFinished(schedule.start_of(period)),
             Outcome::Taken => {
                 if self.taken_in.replace(period) != Some(period) {
-                    telemetry::background(self.key, &BackgroundEvent::KeyShared);
+                    telemetry::background(self.key, &BackgroundEvent::KeyShared { period });
                 }
                 BackgroundEvent::PeriodFinished(schedule.start_of(period))
             }

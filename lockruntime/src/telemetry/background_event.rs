@@ -10,7 +10,9 @@ pub(crate) enum BackgroundEvent<'a> {
     /// The loop has ended, because it can never work.
     Refused(&'a ConfigError),
     /// A job skips a period, because another function has stored its result under that key.
-    KeyShared,
+    KeyShared {
+        period: u64,
+    },
     /// The work didn't start, because its lock failed.
     NotLocked(&'a LockError),
     /// This instance runs a job with periods of this length.

@@ -124,9 +124,9 @@ pub(super) fn background(key: &str, event: &BackgroundEvent<'_>) {
         BackgroundEvent::NotLocked(error) => {
             log_line!(warn, %key, error = %format_args!("{error:#}"), "background work can't get its lock, and keeps trying");
         }
-        BackgroundEvent::KeyShared => {
-            log_line!(warn, %key, "job skips this period, because a function with `once` has stored \
-                its result under the period's key; unless you have just switched from the \
+        BackgroundEvent::KeyShared { period } => {
+            log_line!(warn, %key, period, "job skips this period, because a function with `once` has \
+                stored its result under the period's key; unless you have just switched from the \
                 attribute, give the job its own prefix, such as `job:`");
         }
         BackgroundEvent::JobScheduled(_)

@@ -175,7 +175,7 @@ pub(crate) fn background(key: &'static str, event: &BackgroundEvent<'_>) {
         }
         BackgroundEvent::LeaderFailed { kind, .. } => count_failure(kind),
         BackgroundEvent::Refused(_)
-        | BackgroundEvent::KeyShared
+        | BackgroundEvent::KeyShared { .. }
         | BackgroundEvent::NotLocked(_)
         | BackgroundEvent::JobStopped { error: None, .. }
         | BackgroundEvent::Elected(_)
