@@ -95,7 +95,7 @@ pub struct AsResponse;
 /// `or_else`.
 type Chosen<T, C, S> = PhantomData<fn() -> (T, C, S)>;
 
-/// See [`Hidden`].
+/// Starts the search for a conversion at rank 0.
 #[must_use]
 pub fn hidden<T, E, W, F: Future<Output = Result<T, E>>>(_: &W, _: &F) -> Hidden<T, W, 0> {
     Hidden(PhantomData)
