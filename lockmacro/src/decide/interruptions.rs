@@ -6,13 +6,10 @@
 use proc_macro2::{Delimiter, Span, TokenStream, TokenTree};
 
 use crate::decide::mistake::Mistake;
+use crate::decide::spawns::without_spawned;
 use crate::parse::allow::Check;
 use crate::parse::args::Args;
 use crate::parse::argument::Argument;
-use crate::tokens::{mentions, regrouped};
-
-/// tokio's functions, and actix-web's `web::block`.
-const SPAWNS: [&str; 4] = ["spawn", "spawn_blocking", "spawn_local", "block"];
 
 pub(super) fn check(args: &Args, body: &TokenStream) -> Option<Mistake> {
     let effect = find_effect(body.clone());
@@ -80,26 +77,6 @@ pub(super) fn find_effect(tokens: TokenStream) -> Option<Span> {
     None
 }
 
-/// Drops the code of spawned tasks, whose effects belong to no function unless they have a `scope`.
-fn without_spawned(tokens: TokenStream) -> TokenStream {
-    let mut follows_spawn = false;
-    let filter = |token| {
-        let is_spawn =
-            matches!(&token, TokenTree::Ident(word) if SPAWNS.iter().any(|it| word == it));
-        let is_task = std::mem::replace(&mut follows_spawn, is_spawn);
-        match token {
-            TokenTree::Group(task) if is_task && !mentions(task.stream(), &|it| it == "scope") => {
-                None
-            }
-            TokenTree::Group(group) => {
-                Some(regrouped(&group, without_spawned(group.stream())).into())
-            }
-            token => Some(token),
-        }
-    };
-    tokens.into_iter().filter_map(filter).collect()
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -110,7 +87,29 @@ mod tests {
         let import = "use lockruntime::start_effect; charge()";
         let spawned = "{ tokio::task::spawn_blocking(move || { start_effect(); charge() }).await }";
         let scoped = "tokio::spawn(locks.scope(async { start_effect(); })).await";
+        let scoped_late =
+            "tokio::spawn(async move { locks.scope(async { start_effect(); }).await })";
+        let branch = "if block { start_effect(); }";
+        let bound =
+            "let task = async { start_effect(); }; timeout(limit, tokio::spawn(task)).await";
+        let bound_scoped = "let task = locks.scope(async { start_effect(); }); spawn(task).await";
+        let before_bound = "let task = async { charge() }; start_effect(); spawn(task).await";
+        let scoped_later = "let task = async { start_effect(); }; spawn(locks.scope(task)).await";
         for (arguments, body, words) in [
+            (
+                "once = '1h', on_interrupted = 'refuse'",
+                bound,
+                "before you spawn",
+            ),
+            ("once = '1h', on_interrupted = 'refuse'", bound_scoped, ""),
+            ("once = '1h', on_interrupted = 'refuse'", before_bound, ""),
+            ("once = '1h', on_interrupted = 'refuse'", scoped_later, ""),
+            (
+                "once = '1h', on_interrupted = 'refuse'",
+                scoped_late,
+                "before you spawn",
+            ),
+            ("once = '1h', on_interrupted = 'refuse'", branch, ""),
             (
                 "once = '1h', on_interrupted = 'refuse'",
                 spawned,

@@ -10,6 +10,7 @@ mod lockable;
 mod mistake;
 pub(crate) mod other_macros;
 mod request_data;
+mod spawns;
 mod stacked_keys;
 mod validate;
 mod variables;

@@ -34,18 +34,25 @@ const VALUES: [&str; 9] = [
 /// Names of arguments, also with `_id`, for which a shared result shows one person another's data.
 const OWNERS: [&str; 3] = ["user", "tenant", "customer"];
 
-/// Words in the names of values that usually change between retries.
-const VOLATILE: [&str; 9] = [
+/// Values that change between retries. Only whole names count, because a suggestion that lacks an
+/// amount gives wrong results, while one with a trace id only refuses retries.
+const VOLATILE: [&str; 12] = [
     "attempt",
     "attempts",
-    "retry",
+    "correlation_id",
+    "delivery_count",
+    "redeliveries",
+    "redelivery_count",
+    "request_id",
     "retries",
-    "trace",
-    "correlation",
-    "request",
-    "token",
-    "timestamp",
+    "retry_count",
+    "span_id",
+    "trace_id",
+    "traceparent",
 ];
+
+/// Types that usually lack `Serialize`, but dereference to a value that has it.
+const POINTERS: [&str; 6] = ["Arc", "Bytes", "Extension", "Path", "Rc", "ReqData"];
 
 /// Methods that return the whole value in another form.
 const CONVERSIONS: [&str; 4] = ["as_ref()", "as_str()", "clone()", "to_string()"];
@@ -60,6 +67,13 @@ enum Content {
     Value,
     /// A request's body or parameters, which may also have fields that change with each retry.
     Fields,
+}
+
+/// A variable with data that the key doesn't cover.
+struct Missing {
+    name: String,
+    content: Content,
+    is_pointer: bool,
 }
 
 /// `placeholders` are those of the key and the fingerprint, such as `order.id`.
@@ -79,8 +93,8 @@ pub(super) fn check(args: &Args, function: &Function, placeholders: &[String]) -
         return (!missing.is_empty()).then(|| Mistake::new(once, &describe(&missing)));
     }
     // A fingerprint may leave values out on purpose, such as a trace id, but hardly the user.
-    let (owner, _) = missing.iter().find(|(name, content)| {
-        *content == Content::Value && OWNERS.contains(&name.trim_end_matches("_id"))
+    let Missing { name: owner, .. } = missing.iter().find(|it| {
+        it.content == Content::Value && OWNERS.contains(&it.name.trim_end_matches("_id"))
     })?;
     let message = format!(
         "`{owner}` is in neither the key nor the fingerprint, so a call for another `{owner}` would \
@@ -96,16 +110,17 @@ pub(super) fn check(args: &Args, function: &Function, placeholders: &[String]) -
     ))
 }
 
-fn describe(missing: &[(String, Content)]) -> String {
-    let names: Vec<&str> = missing.iter().map(|(name, _)| name.as_str()).collect();
-    let mut parts = Vec::new();
-    for (name, content) in missing {
-        if *content != Content::Value {
-            parts.push(format!("&{name}.…"));
-        } else if !name.split('_').any(|word| VOLATILE.contains(&word)) {
-            parts.push(format!("&{name}"));
-        }
-    }
+fn describe(missing: &[Missing]) -> String {
+    let names: Vec<&str> = missing.iter().map(|it| it.name.as_str()).collect();
+    let parts: Vec<String> = missing
+        .iter()
+        .filter(|it| !VOLATILE.contains(&it.name.as_str()))
+        .map(|it| match it.content {
+            Content::Value if it.is_pointer => format!("&*{}", it.name),
+            Content::Value => format!("&{}", it.name),
+            _ => format!("&{}.…", it.name),
+        })
+        .collect();
     let edit = match &*parts {
         [] => "(…)".to_owned(),
         [value] if !value.ends_with('…') => value.clone(),
@@ -187,7 +202,7 @@ fn find_missing(
     ty: &Type,
     outer: Content,
     uses: &[Use],
-    missing: &mut Vec<(String, Content)>,
+    missing: &mut Vec<Missing>,
 ) {
     let content = match classify(ty) {
         Content::State => return,
@@ -223,7 +238,11 @@ fn find_missing(
                 // Another lock's attribute has named a `_` like this.
                 let is_unnamed = name.to_string().starts_with("__lockruntime");
                 if !is_unnamed && !is_covered(name, content, ty, uses) {
-                    missing.push((name.to_string(), content));
+                    missing.push(Missing {
+                        name: name.to_string(),
+                        content,
+                        is_pointer: matches!(pattern, Pat::Ident(_)) && is_pointer(ty),
+                    });
                 }
             }
         }
@@ -281,6 +300,14 @@ fn classify(ty: &Type) -> Content {
     }
 }
 
+fn is_pointer(ty: &Type) -> bool {
+    let Type::Path(ty) = ungrouped(ty) else {
+        return false;
+    };
+    let last = ty.path.segments.last();
+    last.is_some_and(|last| POINTERS.iter().any(|name| last.ident == name))
+}
+
 fn is_text_bound(bounds: &TokenStream) -> bool {
     let bounds = bounds.to_string().replace(' ', "");
     ["Into<String>", "AsRef<str>"]
@@ -330,7 +357,13 @@ mod tests {
             (
                 "id",
                 "id: u64, body: Bytes, ids: &[u64], tags: Vec<String>",
-                "(&body, &ids, &tags)",
+                "(&*body, &ids, &tags)",
+            ),
+            ("id", "id: u64, user: web::Path<String>", "&*user"),
+            (
+                "id",
+                "id: u64, token_amount: u64, retry_fee: u64, request: Value",
+                "(&token_amount, &retry_fee, &request)",
             ),
             (
                 "id",

@@ -41,9 +41,11 @@ impl NameSources {
     ) -> Result<Option<(&'static str, String)>, ConfigError> {
         match (in_url, variable(self.variable)?) {
             (Some(one), Some(other)) if one != other => Err(ConfigError::new(format!(
-                "the {} and the variable {} differ; remove one. Keep the name that this service \
-                 has used so far, which its log has in the line \"lock manager started\", because \
-                 another one would split its locks and lose its results",
+                "the {} and the variable {} differ; remove one. A running service keeps the name \
+                 in its log's line \"lock manager started\", because another one would split its \
+                 locks and lose its results. But if that name belongs to another service or \
+                 environment, as with production's URL in staging, keep the other one, or they \
+                 share their results",
                 self.parameter, self.variable
             ))),
             (Some(name), _) => Ok(Some((self.parameter, name))),
