@@ -11,7 +11,7 @@ use axum::{Extension, Router};
 use futures_util::{SinkExt, StreamExt};
 use lockruntime::testing::TestLocks;
 use lockruntime::web::{IdempotencyKeys, RunToEnd};
-use lockruntime::{OnInterrupted, LockError, distributed_lock};
+use lockruntime::{LockError, OnInterrupted, distributed_lock};
 use serde_json::{Value, json};
 use tokio::io::AsyncReadExt;
 use tokio_tungstenite::tungstenite::{Message, client::IntoClientRequest};
@@ -108,7 +108,8 @@ async fn idempotency_keys_replays_a_refusal_while_once_lets_the_retry_run() {
     let locks = TestLocks::new();
     let manager = locks.manager();
     let user = |_: &Parts| Some("user".to_owned());
-    let layer = IdempotencyKeys::per_user(manager.clone(), Duration::from_secs(3600), user).on_interrupted(OnInterrupted::Run);
+    let layer = IdempotencyKeys::per_user(manager.clone(), Duration::from_secs(3600), user)
+        .on_interrupted(OnInterrupted::Run);
     let with_layer = sign_in(1, 1).layer(layer);
     let field = r#"invite(name: "secret")"#;
     let key = "invite:1:1:secret";

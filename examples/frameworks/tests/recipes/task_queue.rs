@@ -72,7 +72,10 @@ impl Deployment {
 
     fn start_worker(&mut self, address: Option<&str>) {
         let worker = Command::new(env!("CARGO_BIN_EXE_with_apalis"))
-            .env("LOCK_URL", self.folder.redis_url("locks") + "?app=recipes&env=test")
+            .env(
+                "LOCK_URL",
+                self.folder.redis_url("locks") + "?app=recipes&env=test",
+            )
             .env("QUEUE_URL", self.folder.redis_url("queue"))
             .env_remove("ADDRESS")
             .envs(address.map(|address| ("ADDRESS", address)))
