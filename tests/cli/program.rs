@@ -76,6 +76,10 @@ fn an_empty_variable_counts_as_unset() {
         (&[("LOCK_URL", "http://host")], "LOCK_URL"),
         (&[("LOCK_URL", &*named), ("LOCK_ENV", "staging")], "differ"),
         (&[("LOCK_URL", &*named), ("LOCK_APP", "other")], "differ"),
+        (
+            &[("LOCK_URL", &*named), ("LOCK_APP", "other")],
+            "another manager",
+        ),
         (&[("LOCK_URL", plain), ("LOCK_APP", "a:b")], "LOCK_APP"),
         (&[("LOCK_URL", plain), ("LOCK_ENV", " ")], "LOCK_ENV"),
     ] {

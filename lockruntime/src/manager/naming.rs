@@ -45,7 +45,8 @@ impl NameSources {
                  in its log's line \"lock manager started\", because another one would split its \
                  locks and lose its results. But if that name belongs to another service or \
                  environment, as with production's URL in staging, keep the other one, or they \
-                 share their results",
+                 share their results. If another manager gets its name from the variable, move \
+                 the value into that manager's URL or builder, and leave this URL as it is",
                 self.parameter, self.variable
             ))),
             (Some(name), _) => Ok(Some((self.parameter, name))),
