@@ -21,6 +21,7 @@ pub enum PayError {
     once = "7d",
     on_interrupted = "refuse",
     fingerprint = cents,
+    ignore(bank),
     wait = "8s"
 )]
 async fn charge_once(bank: &Bank, id: u64, cents: u64) -> Result<Receipt, PayError> {

@@ -58,6 +58,15 @@ mod tests {
     }
 
     #[test]
+    fn the_runtime_learns_of_on_interrupted_only_if_it_is_stated() {
+        let item = "async fn pay() -> R {}";
+        let stated = expanded(r#"key = "a", once = "1h", on_interrupted = "run""#, item);
+        assert!(packed(&stated).contains("OnInterrupted::Run"), "{stated}");
+        let unstated = expanded(r#"key = "a", once = "1h""#, item);
+        assert!(unstated.contains("Call :: once") && !unstated.contains("OnInterrupted"));
+    }
+
+    #[test]
     fn whatever_the_mistake_the_item_stays() {
         let item = "/// docs\n#[inline] pub async fn pay(id: u64) -> Result<(), E> { half. }";
         let whole = item.parse::<TokenStream>().unwrap().to_string();

@@ -18,7 +18,8 @@ const HOUR: Duration = Duration::from_secs(3_600);
     key = "boleto:<id>",
     once = "1h",
     on_interrupted = "run",
-    fingerprint = "<cents>"
+    fingerprint = "<cents>",
+    ignore(receipt)
 )]
 async fn pay(id: &str, cents: u64, receipt: u64) -> Result<u64, LockError> {
     Ok(receipt)

@@ -216,7 +216,7 @@ async fn insert_after(pause: impl Future, tx: &mut PgConnection) -> Result<(), L
     Ok(())
 }
 
-#[distributed_lock(key = "booking", once = "24h", within = tx, manager = locks)]
+#[distributed_lock(key = "booking", once = "24h", within = tx, manager = locks, ignore(pause))]
 async fn book_within(
     locks: &LockManager,
     tx: &mut PgConnection,
@@ -225,7 +225,7 @@ async fn book_within(
     insert_after(pause, tx).await
 }
 
-#[distributed_lock(key = "booking", once = "24h", transaction = tx, pool = db, manager = locks)]
+#[distributed_lock(key = "booking", once = "24h", transaction = tx, pool = db, manager = locks, ignore(pause))]
 async fn book_in_transaction(
     locks: &LockManager,
     db: &PgPool,

@@ -19,7 +19,8 @@ const SECOND: Duration = Duration::from_secs(1);
     key = "cart",
     once = "24h",
     on_interrupted = "refuse",
-    allow(effect_in_helper)
+    allow(effect_in_helper),
+    ignore(work)
 )]
 async fn check_out(work: impl Future<Output = Outcome>) -> Outcome {
     work.await
@@ -34,7 +35,12 @@ async fn is_retry_refused(work: impl AsyncFn() -> Outcome) -> bool {
     matches!(error.downcast_ref(), Some(LockError::Interrupted { .. }))
 }
 
-#[distributed_lock(key = "cart:card", once = "24h", on_interrupted = "run")]
+#[distributed_lock(
+    key = "cart:card",
+    once = "24h",
+    on_interrupted = "run",
+    ignore(charges)
+)]
 async fn charge_and_hang(charges: Arc<AtomicU32>) -> Outcome {
     charges.fetch_add(1, Ordering::SeqCst);
     pending().await

@@ -504,7 +504,7 @@ async fn no_run_starts_after_the_signal() {
     assert_eq!(warnings("job:late", ""), [""; 0]);
 }
 
-#[distributed_lock(key = "job:mixed:<period>", mode = "skip", once = PERIOD * 2, on_interrupted = "run")]
+#[distributed_lock(key = "job:mixed:<period>", mode = "skip", once = PERIOD * 2, on_interrupted = "run", ignore(journal))]
 #[distributed_lock(key = "job:mixed", mode = "skip")]
 async fn report_by_attribute(period: u64, journal: &Journal) -> Result<(), LockError> {
     journal.add("attribute");

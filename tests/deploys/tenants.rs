@@ -50,7 +50,12 @@ async fn pay(tx: &mut PgConnection, tenant: &str, user: i64, key: &str) -> Resul
     Ok(insert.fetch_one(tx).await?)
 }
 
-#[distributed_lock(key = "charge:<tenant>:<id>", once = "24h", on_interrupted = "run")]
+#[distributed_lock(
+    key = "charge:<tenant>:<id>",
+    once = "24h",
+    on_interrupted = "run",
+    ignore(send)
+)]
 async fn charge(tenant: &str, id: i64, send: impl FnOnce() -> usize) -> Result<usize, Failure> {
     Ok(send())
 }

@@ -142,7 +142,7 @@ async fn a_response_says_whether_the_writes_were_undone() {
 
 #[tokio::test]
 async fn a_result_belongs_to_its_function_and_its_fingerprint() {
-    #[distributed_lock(key = "<bank.key>", once = "24h", fingerprint = "<amount>", transaction = tx, pool = bank.db, manager = bank.locks)]
+    #[distributed_lock(key = "<bank.key>", once = "24h", fingerprint = "<amount>", ignore(bank), transaction = tx, pool = bank.db, manager = bank.locks)]
     async fn charge(bank: &Bank, amount: u32) -> Result<i64, Failure> {
         Ok(tx.book(&bank.key).await?)
     }
@@ -187,7 +187,7 @@ async fn a_function_that_has_begun_commits_after_its_client_has_left() {
     assert_eq!(bank.receipts().await, [receipt.unwrap()]);
 }
 
-#[distributed_lock(key = "<key>", once = "1h", transaction = tx, pool = db)]
+#[distributed_lock(key = "<key>", once = "1h", transaction = tx, pool = db, ignore(status))]
 async fn with_json(
     db: &Pool,
     key: &str,
@@ -196,7 +196,7 @@ async fn with_json(
     Ok((status, Json(tx.book(key).await.unwrap())))
 }
 
-#[distributed_lock(key = "<key>", once = "1h", transaction = tx, pool = db)]
+#[distributed_lock(key = "<key>", once = "1h", transaction = tx, pool = db, ignore(status))]
 async fn opaque_result(
     db: Pool,
     key: String,

@@ -10,11 +10,11 @@ use crate::bank::{Bank, DAY};
 
 #[tokio::test]
 async fn within_and_transaction_log_each_mistake_once() {
-    #[distributed_lock(key = "mistaken:<id>", once = "1h", within = tx, manager = bank.locks)]
+    #[distributed_lock(key = "mistaken:<id>", once = "1h", within = tx, manager = bank.locks, ignore(bank))]
     async fn within(bank: &Bank, tx: &mut PgConnection, id: u8) -> Result<u8, LockError> {
         Ok(id)
     }
-    #[distributed_lock(key = "mistaken:<id>", once = "1h", transaction = tx, pool = bank.admin, manager = bank.locks)]
+    #[distributed_lock(key = "mistaken:<id>", once = "1h", transaction = tx, pool = bank.admin, manager = bank.locks, ignore(bank))]
     async fn transaction(bank: &Bank, id: u8) -> Result<u8, LockError> {
         sqlx::query("SELECT").execute(&mut *tx).await.unwrap();
         Ok(id)

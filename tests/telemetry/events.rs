@@ -302,7 +302,7 @@ async fn a_refused_release_and_a_guard_at_its_cap() {
 
 #[tokio::test]
 async fn the_warning_of_a_cancelled_once_function_names_a_lost_outer_lock() {
-    #[distributed_lock(key = "events:inner", once = "1h", on_interrupted = "run", manager = locks)]
+    #[distributed_lock(key = "events:inner", once = "1h", on_interrupted = "run", manager = locks, ignore(server))]
     #[distributed_lock(key = "events:outer", manager = locks)]
     async fn pay(locks: &LockManager, server: &RedisServer) -> Result<(), LockError> {
         server

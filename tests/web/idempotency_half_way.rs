@@ -28,7 +28,12 @@ struct Shop {
     bookings: AtomicU32,
 }
 
-#[distributed_lock(key = "shop:charge", once = "24h", on_interrupted = "refuse")]
+#[distributed_lock(
+    key = "shop:charge",
+    once = "24h",
+    on_interrupted = "refuse",
+    ignore(shop)
+)]
 async fn charge_once(shop: &Shop) -> Result<(), LockError> {
     start_effect();
     shop.charges.fetch_add(1, SeqCst);

@@ -57,7 +57,12 @@ impl Books {
     }
 }
 
-#[distributed_lock(key = "boleto:layers", once = "1h", on_interrupted = "run")]
+#[distributed_lock(
+    key = "boleto:layers",
+    once = "1h",
+    on_interrupted = "run",
+    ignore(books)
+)]
 async fn pay(books: Arc<Books>) -> Result<String, LockError> {
     Ok(books.charge().await)
 }

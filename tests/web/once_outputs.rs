@@ -43,7 +43,7 @@ macro_rules! check {
 /// Handlers with `once`, which get a bank and a status.
 macro_rules! handlers {
     ($($name:ident $(($($more:tt)*))? [$($output:tt)*] |$bank:pat_param, $status:pat_param| $body:expr;)*) => {$(
-        #[distributed_lock(key = "pay", once = "24h", on_interrupted = "run", $($($more)*)?)]
+        #[distributed_lock(key = "pay", once = "24h", on_interrupted = "run", fingerprint = false, $($($more)*)?)]
         async fn $name($bank: &Bank, $status: StatusCode) -> $($output)* {
             $body
         }
@@ -201,7 +201,7 @@ mod actix {
 
     #[actix_web::test]
     async fn a_responder_gets_the_request_of_its_handler() {
-        #[distributed_lock(key = "pay", once = "24h", on_interrupted = "run")]
+        #[distributed_lock(key = "pay", once = "24h", on_interrupted = "run", ignore(_request))]
         async fn pay(_request: HttpRequest) -> impl Responder {
             Path
         }

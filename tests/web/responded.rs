@@ -38,7 +38,7 @@ async fn send(mut app: Router, key: &str, kind: &str, body: String) -> Response 
     app.call(request.unwrap()).await.unwrap()
 }
 
-#[distributed_lock(key = "slip", once = "24h", on_interrupted = "run", max_hold = "2s", when = locked)]
+#[distributed_lock(key = "slip", once = "24h", on_interrupted = "run", max_hold = "2s", when = locked, ignore(charges, locked))]
 async fn slip(charges: &AtomicU32, locked: bool) -> Result<Response, LockError> {
     charges.fetch_add(1, Ordering::SeqCst);
     Ok(endless())

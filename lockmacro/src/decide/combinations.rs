@@ -94,6 +94,7 @@ fn why_within_excludes(argument: Argument) -> Option<&'static str> {
         | Argument::Wait
         | Argument::Once
         | Argument::Fingerprint
+        | Argument::Ignore
         | Argument::ResultName
         | Argument::Within
         | Argument::Manager
@@ -167,6 +168,10 @@ fn check_once(args: &Args, errors: &mut Vec<Error>) {
             (
                 Argument::OnInterrupted,
                 "controls retries after an interrupted attempt",
+            ),
+            (
+                Argument::Ignore,
+                "names the arguments that a retry may change",
             ),
             (Argument::ResultName, "names stored results"),
         ] {

@@ -32,21 +32,25 @@ pub(super) fn check(args: &Args, body: &TokenStream) -> Option<Mistake> {
             "`once` needs `on_interrupted`, because after a crash, a deploy or a timeout, nobody \
              knows whether the work was done. Write `on_interrupted = \"refuse\"` for work that \
              must never repeat, such as a payment, and call `lockruntime::start_effect()` right \
-             before that work. Write `on_interrupted = \"run\"` for work that is safe to repeat, \
-             or that checks `was_interrupted`",
+             before that work. Any `Err` after it then blocks the key, so call the effect's \
+             `did_not_happen()` where you know that nothing was done, as for a declined card. \
+             Write `on_interrupted = \"run\"` for work that is safe to repeat, or that checks \
+             `was_interrupted`",
         )),
         Some(at)
             if args.refuses_if_interrupted
                 && find_effect(without_spawned(body.clone())).is_none() =>
         {
             Some(Mistake::unless(
-                "a function that this one calls starts the effect",
+                "a function that this one calls starts the effect, or a block that isn't spawned, \
+                 or a task in `LockManager::scope`",
                 Check::EffectInHelper,
                 at,
                 "\"refuse\" needs `start_effect` in this function, or an `Err` permits a retry: if \
              the bank charges and then times out, that retry pays again. Call \
              `lockruntime::start_effect()` right before the work that must never repeat, and \
-             before you spawn that work, because a spawned task has no mark",
+             before you spawn that work, because a spawned task has no mark. A call in an async \
+             block or a closure doesn't count if this function spawns anything outside it",
             ))
         }
         Some(_) => None,
@@ -86,43 +90,21 @@ mod tests {
         let effect = "if due { lockruntime::start_effect(); }";
         let import = "use lockruntime::start_effect; charge()";
         let spawned = "{ tokio::task::spawn_blocking(move || { start_effect(); charge() }).await }";
-        let scoped = "tokio::spawn(locks.scope(async { start_effect(); })).await";
-        let scoped_late =
-            "tokio::spawn(async move { locks.scope(async { start_effect(); }).await })";
         let branch = "if block { start_effect(); }";
-        let bound =
-            "let task = async { start_effect(); }; timeout(limit, tokio::spawn(task)).await";
-        let bound_scoped = "let task = locks.scope(async { start_effect(); }); spawn(task).await";
-        let before_bound = "let task = async { charge() }; start_effect(); spawn(task).await";
-        let scoped_later = "let task = async { start_effect(); }; spawn(locks.scope(task)).await";
         for (arguments, body, words) in [
-            (
-                "once = '1h', on_interrupted = 'refuse'",
-                bound,
-                "before you spawn",
-            ),
-            ("once = '1h', on_interrupted = 'refuse'", bound_scoped, ""),
-            ("once = '1h', on_interrupted = 'refuse'", before_bound, ""),
-            ("once = '1h', on_interrupted = 'refuse'", scoped_later, ""),
-            (
-                "once = '1h', on_interrupted = 'refuse'",
-                scoped_late,
-                "before you spawn",
-            ),
             ("once = '1h', on_interrupted = 'refuse'", branch, ""),
             (
                 "once = '1h', on_interrupted = 'refuse'",
                 spawned,
                 "before you spawn",
             ),
-            ("once = '1h', on_interrupted = 'refuse'", scoped, ""),
             (
                 "once = '1h', transaction = tx",
                 spawned,
                 "needs `on_interrupted`",
             ),
             ("once = '1h'", "", "needs `on_interrupted`"),
-            ("once = '1h'", effect, "needs `on_interrupted`"),
+            ("once = '1h'", effect, "`did_not_happen()`"),
             (
                 "once = '1h', transaction = tx",
                 effect,

@@ -16,7 +16,14 @@ pub(crate) fn check(
     errors: &mut Vec<Error>,
 ) {
     let name = &function.signature.ident;
-    if let Some(constness) = function.signature.constness {
+    // First, because `#[async_trait]` has removed the `async` of a trait's declaration.
+    if function.body.is_none() {
+        // A default body is no fix, because an implementation that overrides it has no lock.
+        let message = format!(
+            "`{name}` has no body to lock here; put the attribute on each of its implementations"
+        );
+        errors.push(Error::new(name.span(), message));
+    } else if let Some(constness) = function.signature.constness {
         errors.push(Error::new(
             constness.span,
             format!("a const function can't wait for a lock; write `async fn {name}`"),
@@ -33,13 +40,6 @@ pub(crate) fn check(
             refusal,
             needs_result,
         ));
-    }
-    if function.body.is_none() {
-        // A default body is no fix, because an implementation that overrides it has no lock.
-        let message = format!(
-            "`{name}` has no body to lock here; put the attribute on each of its implementations"
-        );
-        errors.push(Error::new(name.span(), message));
     }
 }
 
@@ -179,6 +179,7 @@ mod tests {
                 "before its work begins",
             ),
             ("async fn f() -> R;", "`f` has no body to lock here"),
+            ("fn f() -> Pin<Box<dyn Future<Output = R>>>;", "no body"),
             ("async fn f() {}", "`f` returns nothing"),
             ("async fn f() -> () {}", "`()` can't hold"),
             ("async fn f() -> ! {}", "never returns"),

@@ -9,6 +9,7 @@ pub(crate) mod kind;
 mod lockable;
 mod mistake;
 pub(crate) mod other_macros;
+mod reads;
 mod request_data;
 mod spawns;
 mod stacked_keys;
@@ -22,6 +23,7 @@ use syn::Error;
 use self::foreign_placeholders::Role;
 use self::key::{Key, Names, values};
 use self::kind::{Kind, Refusal};
+use self::request_data::Placeholders;
 use self::variables::Variables;
 use crate::parse::args::Args;
 use crate::parse::signature::Function;
@@ -125,22 +127,22 @@ fn check_templates(
     variables: &Variables,
 ) -> Vec<Error> {
     let mut errors = Vec::new();
-    let mut placeholders: Vec<String> = values(keys).map(|it| it.name.clone()).collect();
+    let mut placeholders = Placeholders::default();
     for (index, key) in keys.iter().enumerate() {
-        let role = if index < args.keys.len() {
-            Role::Key
+        let (role, names) = if index < args.keys.len() {
+            (Role::Key, &mut placeholders.key)
         } else {
-            Role::Fingerprint
+            (Role::Fingerprint, &mut placeholders.fingerprint)
         };
+        names.extend(key.values().map(|it| it.name.clone()));
         let mistake = foreign_placeholders::check(key, role, variables);
         if let Some(error) = mistake.and_then(|it| it.report(&args.allowed)) {
             errors.push(error);
             // The corrected key has these values, so they need no fingerprint.
-            placeholders.extend(foreign_placeholders::list_meant(key, variables));
+            names.extend(foreign_placeholders::list_meant(key, variables));
         }
     }
-    let mistake = request_data::check(args, function, &placeholders);
-    errors.extend(mistake.and_then(|it| it.report(&args.allowed)));
+    errors.extend(request_data::check(args, function, &placeholders));
     errors
 }
 

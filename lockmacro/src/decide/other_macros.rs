@@ -3,7 +3,7 @@
 //! An attribute above ours has already expanded, so we only see its traces. These can change with
 //! its version.
 
-use proc_macro2::{Span, TokenStream};
+use proc_macro2::{Ident, Span, TokenStream, TokenTree};
 use quote::ToTokens;
 use syn::{Error, Item};
 
@@ -11,14 +11,55 @@ use crate::decide::mistake::Mistake;
 use crate::parse::args::Args;
 use crate::parse::argument::Argument;
 use crate::parse::signature::Function;
-use crate::tokens::mentions;
+use crate::tokens::{is_punct, is_word, mentions};
 
 /// `#[protect]` of protect-axum and actix-web-grants adds a parameter with this prefix.
+const PROTECT: &str = "_auth_details_";
+
+/// What stood in the place of a parameter whose name another macro has chosen.
+pub(super) enum Renamed {
+    /// A `_`, or no parameter at all, so the user's code can't read it.
+    Nothing,
+    /// A pattern, whose variables only exist in the body.
+    Pattern,
+}
+
+pub(super) fn find_renamed(name: &Ident, function: &Function) -> Option<Renamed> {
+    let name = name.to_string();
+    // An upper lock only renames a pattern that has no variables.
+    if name.starts_with("__lockruntime_arg") || name.starts_with(PROTECT) {
+        return Some(Renamed::Nothing);
+    }
+    let boxed = function.boxed.as_ref()?;
+    name.strip_prefix("__arg")?.parse::<usize>().ok()?;
+    Some(if binds_wildcard(&name, boxed.block.stream()) {
+        Renamed::Nothing
+    } else {
+        Renamed::Pattern
+    })
+}
+
+/// `#[async_trait]` writes `let __arg1 = __arg1;` for a `_`, and
+/// `let (a, b) = { let __arg1 = __arg1; __arg1 };` for a pattern.
+fn binds_wildcard(name: &str, tokens: TokenStream) -> bool {
+    let tokens: Vec<TokenTree> = tokens.into_iter().collect();
+    let is_binding = |statement: &[TokenTree]| {
+        matches!(statement, [keyword, left, _, right, end, next]
+            if is_word(keyword, "let") && is_word(left, name) && is_word(right, name)
+                && is_punct(end, ';') && !is_word(next, name))
+    };
+    tokens.windows(6).any(is_binding)
+        || tokens.iter().any(|token| match token {
+            TokenTree::Group(group) => binds_wildcard(name, group.stream()),
+            _ => false,
+        })
+}
+
 fn is_protected(function: &Function) -> bool {
     let names = function.parameter_names();
     names
         .iter()
-        .any(|name| name.to_string().starts_with("_auth_details_"))
+        .any(|name| name.to_string().starts_with(PROTECT))
 }
 
 /// Finds a permission check that has become a part of the locked body.

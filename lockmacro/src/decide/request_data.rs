@@ -1,436 +1,401 @@
-//! Finds the arguments that a retry could change unnoticed, because the key of `once` lacks them.
+//! Checks that a function with `once` accounts for every argument, because a replay returns the
+//! first call's result whatever the other call's arguments are.
 //!
-//! The macro only sees names, so it can't tell a bank's client from an order. An argument counts if
-//! its type or name shows that it is data, or if the key reads a field of it.
+//! The macro only sees names, so it can't tell a bank's client from an order. An argument passes if
+//! the key has all of it, the fingerprint reads it, or `ignore` names it.
 
-use proc_macro2::{Ident, TokenStream, TokenTree};
+use proc_macro2::{Ident, Span};
 use quote::ToTokens;
 use syn::ext::IdentExt;
-use syn::{FnArg, Pat, Type};
+use syn::{Error, Expr, FnArg, Pat, Type, UnOp};
 
-use crate::decide::mistake::Mistake;
-use crate::decide::variables::{SCALARS, find_wrapped, is_id};
-use crate::parse::allow::Check;
+use crate::decide::other_macros::{self, Renamed};
+use crate::decide::reads;
+use crate::decide::variables::find_wrapped;
 use crate::parse::args::Args;
 use crate::parse::argument::Argument;
 use crate::parse::pattern;
 use crate::parse::signature::{Function, ungrouped};
-use crate::parse::spelling::listed;
+use crate::parse::spelling::{listed, nearest};
 use crate::tokens::mentions;
 
-/// Numbers, texts, ids and raw bodies, besides `SCALARS` and the types whose names end in `Id`.
-const VALUES: [&str; 9] = [
-    "f32",
-    "f64",
-    "char",
-    "Decimal",
-    "BigDecimal",
-    "BigInt",
-    "Ulid",
-    "Bytes",
-    "Value",
-];
-
-/// Names of arguments, also with `_id`, for which a shared result shows one person another's data.
-const OWNERS: [&str; 3] = ["user", "tenant", "customer"];
-
-/// Values that change between retries. Only whole names count, because a suggestion that lacks an
-/// amount gives wrong results, while one with a trace id only refuses retries.
-const VOLATILE: [&str; 12] = [
-    "attempt",
-    "attempts",
-    "correlation_id",
-    "delivery_count",
-    "redeliveries",
-    "redelivery_count",
-    "request_id",
-    "retries",
-    "retry_count",
-    "span_id",
-    "trace_id",
-    "traceparent",
-];
-
-/// Types that usually lack `Serialize`, but dereference to a value that has it.
-const POINTERS: [&str; 6] = ["Arc", "Bytes", "Extension", "Path", "Rc", "ReqData"];
-
-/// Methods that return the whole value in another form.
-const CONVERSIONS: [&str; 4] = ["as_ref()", "as_str()", "clone()", "to_string()"];
-
-/// What a type shows about its value, from the least to the most data.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum Content {
-    /// The service's own state, which is the same for every request.
-    State,
-    Unknown,
-    /// A number, a text or an id.
-    Value,
-    /// A request's body or parameters, which may also have fields that change with each retry.
-    Fields,
+/// The placeholders of the templates, such as `order.id`.
+#[derive(Default)]
+pub(super) struct Placeholders {
+    pub(super) key: Vec<String>,
+    pub(super) fingerprint: Vec<String>,
 }
 
-/// A variable with data that the key doesn't cover.
-struct Missing {
+/// `self`, or a variable of a parameter's pattern.
+struct Variable<'a> {
+    /// Without `r#`.
     name: String,
-    content: Content,
-    is_pointer: bool,
+    ty: Option<&'a Type>,
+    /// Whether it normally belongs to the service, and not to the request.
+    is_state: bool,
 }
 
-/// `placeholders` are those of the key and the fingerprint, such as `order.id`.
-pub(super) fn check(args: &Args, function: &Function, placeholders: &[String]) -> Option<Mistake> {
-    let once = args.span(Argument::Once)?;
-    if args.has(Argument::Fingerprint) && args.fingerprint.is_none() {
-        return None;
+pub(super) fn check(args: &Args, function: &Function, placeholders: &Placeholders) -> Vec<Error> {
+    let Some(once) = args.span(Argument::Once) else {
+        return Vec::new();
+    };
+    let (variables, hidden) = list_variables(function);
+    // Either argument may also be unreadable, which is already reported.
+    let is_off = args.has(Argument::Fingerprint) && args.fingerprint.is_none()
+        || args.has(Argument::Ignore) && args.ignored.is_none();
+    if !is_off && !hidden.is_empty() {
+        return hidden.into_iter().map(report_hidden).collect();
     }
-    let uses = collect_uses(args, placeholders);
-    let mut missing = Vec::new();
+    let unknown = report_unknown(args, function);
+    if is_off || !unknown.is_empty() {
+        return unknown;
+    }
+    let missing = find_missing(args, &variables, placeholders);
+    if missing.is_empty() {
+        return Vec::new();
+    }
+    let message = describe(&missing, args.fingerprint.is_some());
+    vec![Error::new(once, message)]
+}
+
+fn find_missing<'a>(
+    args: &Args,
+    variables: &'a [Variable<'_>],
+    placeholders: &Placeholders,
+) -> Vec<&'a str> {
+    let read_by_key = reads::trace(&placeholders.key, None, &args.with);
+    let value = args.fingerprint_value();
+    let mut accounted = reads::trace(&placeholders.fingerprint, value, &args.with);
+    let resources = [&args.within, &args.pool, &args.manager];
+    let resources = resources.into_iter().flatten().filter_map(name_whole);
+    let named = args.ignored.iter().flatten().chain(resources);
+    accounted.extend(named.map(|name| name.unraw().to_string()));
+
+    let key = placeholders.key.iter().map(|it| it.replace("r#", ""));
+    let key: Vec<String> = key.collect();
+    let is_missing = |variable: &&Variable<'_>| {
+        let Variable { name, ty, is_state } = variable;
+        // A computed value hides the argument of that name from the key.
+        let is_shadowed = args.with.names().any(|it| it.unraw() == name);
+        let is_in_key = !is_shadowed && has_all(&key, name, *ty);
+        let is_exempt = *is_state && !read_by_key.contains(name);
+        !is_in_key && !is_exempt && !accounted.contains(name)
+    };
+    let missing = variables.iter().filter(is_missing);
+    missing.map(|it| it.name.as_str()).collect()
+}
+
+/// Whether the key has the value at `path`, or every part of it.
+fn has_all(key: &[String], path: &str, ty: Option<&Type>) -> bool {
+    key.iter().any(|it| it == path) || ty.is_some_and(|ty| has_every_part(key, path, ty))
+}
+
+fn has_every_part(key: &[String], path: &str, ty: &Type) -> bool {
+    match dereference(ty) {
+        Type::Tuple(tuple) => {
+            let mut parts = tuple.elems.iter().enumerate();
+            parts.all(|(index, ty)| has_all(key, &format!("{path}.{index}"), Some(ty)))
+        }
+        // actix-web's `Path` dereferences to its tuple, while axum's has it as a field.
+        ty if is_named(ty, &["Path"]) => find_wrapped(ty).is_some_and(|tuple| {
+            has_every_part(key, path, tuple) || has_every_part(key, &format!("{path}.0"), tuple)
+        }),
+        _ => false,
+    }
+}
+
+/// The `tx` of `tx` or `&mut *tx`.
+fn name_whole(expression: &Expr) -> Option<&Ident> {
+    match expression {
+        Expr::Path(path) => path.path.get_ident(),
+        Expr::Reference(reference) => name_whole(&reference.expr),
+        Expr::Unary(unary) if matches!(unary.op, UnOp::Deref(_)) => name_whole(&unary.expr),
+        Expr::Paren(parentheses) => name_whole(&parentheses.expr),
+        Expr::Group(group) => name_whole(&group.expr),
+        _ => None,
+    }
+}
+
+/// Also returns the places of the patterns whose variables another macro has hidden.
+fn list_variables(function: &Function) -> (Vec<Variable<'_>>, Vec<Span>) {
+    let mut variables = Vec::new();
+    let mut hidden = Vec::new();
     for input in &function.signature.inputs {
-        if let FnArg::Typed(typed) = input {
-            find_missing(&typed.pat, &typed.ty, Content::Unknown, &uses, &mut missing);
-        }
-    }
-    if args.fingerprint.is_none() {
-        return (!missing.is_empty()).then(|| Mistake::new(once, &describe(&missing)));
-    }
-    // A fingerprint may leave values out on purpose, such as a trace id, but hardly the user.
-    let Missing { name: owner, .. } = missing.iter().find(|it| {
-        it.content == Content::Value && OWNERS.contains(&it.name.trim_end_matches("_id"))
-    })?;
-    let message = format!(
-        "`{owner}` is in neither the key nor the fingerprint, so a call for another `{owner}` would \
-         get the first one's result. Add it to the key if each has its own ids, or else to the \
-         fingerprint"
-    );
-    let exception = "they may all see that result";
-    Some(Mistake::with_unsafe_edit(
-        exception,
-        Check::SharedResult,
-        once,
-        &message,
-    ))
-}
-
-fn describe(missing: &[Missing]) -> String {
-    let names: Vec<&str> = missing.iter().map(|it| it.name.as_str()).collect();
-    let parts: Vec<String> = missing
-        .iter()
-        .filter(|it| !VOLATILE.contains(&it.name.as_str()))
-        .map(|it| match it.content {
-            Content::Value if it.is_pointer => format!("&*{}", it.name),
-            Content::Value => format!("&{}", it.name),
-            _ => format!("&{}.…", it.name),
-        })
-        .collect();
-    let edit = match &*parts {
-        [] => "(…)".to_owned(),
-        [value] if !value.ends_with('…') => value.clone(),
-        parts => format!("({})", parts.join(", ")),
-    };
-    format!(
-        "`once` needs a `fingerprint`, because the key doesn't cover {}: a call for another amount \
-         or from another user would get the first call's result, without running. List the values \
-         and fields that every retry repeats, as in `fingerprint = {edit}`, and leave out what \
-         changes between retries, such as a trace id or a redelivery's count. If nothing is left, \
-         write `fingerprint = false`. A value that tells two payments apart, such as a tenant, \
-         belongs in the key instead; in a running service, see `lockruntime::guide::key_changes`",
-        listed(&names, "and")
-    )
-}
-
-/// A variable that the key reads, and what follows its name, such as `id` for `order.id`.
-struct Use {
-    variable: String,
-    field: Option<String>,
-}
-
-fn collect_uses(args: &Args, placeholders: &[String]) -> Vec<Use> {
-    let mut uses = Vec::new();
-    for placeholder in placeholders {
-        let path = placeholder.replace("r#", "");
-        let mut parts = path.split('.').filter(|it| !CONVERSIONS.contains(it));
-        let variable = parts.next().unwrap_or_default().to_owned();
-        // A computed value hides the argument of that name, and its expression is read below.
-        if !args.with.names().any(|name| name.unraw() == variable) {
-            let field = parts.next().map(str::to_owned);
-            uses.push(Use { variable, field });
-        }
-    }
-    for expression in args.with.expressions().chain(args.fingerprint_value()) {
-        collect_from_tokens(expression.to_token_stream(), &mut uses);
-    }
-    uses
-}
-
-fn collect_from_tokens(tokens: TokenStream, uses: &mut Vec<Use>) {
-    let tokens: Vec<TokenTree> = tokens.into_iter().collect();
-    let is_dot = |token: &TokenTree| matches!(token, TokenTree::Punct(it) if it.as_char() == '.');
-    for (index, token) in tokens.iter().enumerate() {
-        let (before, rest) = tokens.split_at(index);
-        match (token, rest) {
-            (TokenTree::Group(group), _) => collect_from_tokens(group.stream(), uses),
-            // This is a field of something else.
-            _ if before.last().is_some_and(is_dot) => {}
-            (TokenTree::Ident(name), [_, dot, field, ..])
-                if is_dot(dot) && !CONVERSIONS.contains(&&*format!("{field}()")) =>
-            {
-                let variable = name.unraw().to_string();
-                let field = Some(field.to_string());
-                uses.push(Use { variable, field });
-            }
-            // A name, or those in the text of a `format!`.
-            _ => uses.extend(names_in(token).into_iter().map(|variable| Use {
-                variable,
-                field: None,
-            })),
-        }
-    }
-}
-
-fn names_in(token: &TokenTree) -> Vec<String> {
-    let names = std::cell::RefCell::new(Vec::new());
-    mentions(token.clone().into(), &|word: &Ident| {
-        names.borrow_mut().push(word.unraw().to_string());
-        false
-    });
-    names.into_inner()
-}
-
-/// Adds the variables of a pattern that hold data which the key doesn't cover. `outer` is what the
-/// wrapper around the pattern shows.
-fn find_missing(
-    pattern: &Pat,
-    ty: &Type,
-    outer: Content,
-    uses: &[Use],
-    missing: &mut Vec<Missing>,
-) {
-    let content = match classify(ty) {
-        Content::State => return,
-        Content::Unknown => outer,
-        content => content,
-    };
-    match (pattern, ungrouped(ty), find_wrapped(ty)) {
-        (Pat::TupleStruct(wrapper), _, Some(inner)) if wrapper.elems.len() == 1 => {
-            for pattern in &wrapper.elems {
-                find_missing(pattern, inner, content, uses, missing);
-            }
-        }
-        (Pat::Tuple(tuple), Type::Tuple(types), _) if tuple.elems.len() == types.elems.len() => {
-            for (pattern, ty) in tuple.elems.iter().zip(&types.elems) {
-                find_missing(pattern, ty, outer, uses, missing);
-            }
-        }
-        _ => {
-            let names = pattern::names(pattern);
-            let is_read = |name: &Ident| uses.iter().any(|it| name.unraw() == it.variable);
-            let has_fields = content == Content::Fields || names.iter().any(is_read);
-            for name in names.iter().filter(|name| !pattern::is_like_a_path(name)) {
-                let content = match content {
-                    Content::Value => Content::Value,
-                    _ if is_id(&name.unraw().to_string()) => Content::Value,
-                    // The pattern has already taken a field out of its struct.
-                    _ if has_fields && matches!(pattern, Pat::Struct(_)) && !is_read(name) => {
-                        Content::Value
-                    }
-                    _ if has_fields => Content::Fields,
-                    _ => continue,
-                };
-                // Another lock's attribute has named a `_` like this.
-                let is_unnamed = name.to_string().starts_with("__lockruntime");
-                if !is_unnamed && !is_covered(name, content, ty, uses) {
-                    missing.push(Missing {
-                        name: name.to_string(),
-                        content,
-                        is_pointer: matches!(pattern, Pat::Ident(_)) && is_pointer(ty),
-                    });
-                }
+        let FnArg::Typed(typed) = input else {
+            variables.push(Variable {
+                name: "self".to_owned(),
+                ty: None,
+                is_state: true,
+            });
+            continue;
+        };
+        let is_state = is_state(&typed.ty);
+        for name in pattern::names(&typed.pat) {
+            let is_unit_struct = pattern::is_like_a_path(&name)
+                && mentions(typed.ty.to_token_stream(), &|word| *word == name);
+            match other_macros::find_renamed(&name, function) {
+                Some(Renamed::Pattern) if !is_state => hidden.push(name.span()),
+                None if !is_unit_struct => variables.push(Variable {
+                    name: name.unraw().to_string(),
+                    ty: find_type(&name, &typed.pat, &typed.ty),
+                    is_state,
+                }),
+                Some(_) | None => {}
             }
         }
     }
+    (variables, hidden)
 }
 
-fn is_covered(name: &Ident, content: Content, ty: &Type, uses: &[Use]) -> bool {
-    let fields: Vec<Option<&str>> = uses
-        .iter()
-        .filter(|it| name.unraw() == it.variable)
-        .map(|it| it.field.as_deref())
-        .collect();
-    if fields.contains(&None) || content == Content::Value && !fields.is_empty() {
-        return true;
-    }
-    // The key may list every part of a tuple, such as that of actix-web's `Path<(u64, u64)>`.
-    let Type::Tuple(tuple) = ungrouped(find_wrapped(ty).unwrap_or(ty)) else {
-        return false;
-    };
-    (0..tuple.elems.len()).all(|index| fields.contains(&Some(&index.to_string())))
-}
-
-fn classify(ty: &Type) -> Content {
-    let path = match ungrouped(ty) {
-        // The function writes to this, so it is no part of the request.
-        Type::Reference(reference) if reference.mutability.is_some() => return Content::Unknown,
-        Type::Reference(reference) => return classify(&reference.elem),
-        Type::Slice(list) => return classify(&list.elem),
-        Type::Array(list) => return classify(&list.elem),
-        Type::Tuple(tuple) if tuple.elems.iter().any(|it| classify(it) >= Content::Value) => {
-            return Content::Fields;
+/// The type of a pattern's variable, if the parameter's type shows it.
+fn find_type<'a>(name: &Ident, pattern: &Pat, ty: &'a Type) -> Option<&'a Type> {
+    match (pattern, dereference(ty)) {
+        (Pat::Ident(binding), _) if binding.ident == *name => Some(ty),
+        (Pat::Reference(reference), ty) => find_type(name, &reference.pat, ty),
+        (Pat::TupleStruct(wrapper), ty) if wrapper.elems.len() == 1 => {
+            find_type(name, wrapper.elems.first()?, find_wrapped(ty)?)
         }
-        // `impl Into<String>` or `impl AsRef<str>`
-        Type::ImplTrait(ty) if is_text_bound(&ty.bounds.to_token_stream()) => {
-            return Content::Value;
+        (Pat::Tuple(tuple), Type::Tuple(types)) if tuple.elems.len() == types.elems.len() => {
+            let mut parts = tuple.elems.iter().zip(&types.elems);
+            parts.find_map(|(pattern, ty)| find_type(name, pattern, ty))
         }
-        Type::Path(ty) => &ty.path,
-        _ => return Content::Unknown,
-    };
-    let name = path.segments.last().map(|last| last.ident.to_string());
-    let name = name.unwrap_or_default();
-    match (name.as_str(), find_wrapped(ty).map(classify)) {
-        ("State" | "Data" | "ThinData", Some(_)) => Content::State,
-        ("Json" | "Form" | "Query", Some(_)) => Content::Fields,
-        ("Path", Some(Content::Value)) => Content::Value,
-        ("Path", Some(_)) => Content::Fields,
-        (
-            "Option" | "Result" | "Vec" | "Box" | "Arc" | "Rc" | "Cow" | "Extension" | "ReqData",
-            Some(inner),
-        ) => inner,
-        (name, _) if name.ends_with("Pool") => Content::State,
-        (name, _) if name.ends_with("Id") || name.starts_with("NonZero") => Content::Value,
-        (name, _) if SCALARS.contains(&name) || VALUES.contains(&name) => Content::Value,
-        _ => Content::Unknown,
+        _ => None,
     }
 }
 
-fn is_pointer(ty: &Type) -> bool {
-    let Type::Path(ty) = ungrouped(ty) else {
+/// A framework's state wraps a type, unlike a user's own `State` or Rocket's body, `Data<'_>`.
+fn is_state(ty: &Type) -> bool {
+    let ty = dereference(ty);
+    is_named(ty, &["Pool", "PgPool"])
+        || is_named(ty, &["State", "Data", "ThinData"]) && find_wrapped(ty).is_some()
+}
+
+fn is_named(ty: &Type, names: &[&str]) -> bool {
+    let Type::Path(ty) = ty else {
         return false;
     };
     let last = ty.path.segments.last();
-    last.is_some_and(|last| POINTERS.iter().any(|name| last.ident == name))
+    last.is_some_and(|last| names.iter().any(|name| last.ident == name))
 }
 
-fn is_text_bound(bounds: &TokenStream) -> bool {
-    let bounds = bounds.to_string().replace(' ', "");
-    ["Into<String>", "AsRef<str>"]
-        .iter()
-        .any(|text| bounds.starts_with(text))
+fn dereference(ty: &Type) -> &Type {
+    match ungrouped(ty) {
+        Type::Reference(reference) => dereference(&reference.elem),
+        ty => ty,
+    }
+}
+
+fn report_hidden(at: Span) -> Error {
+    let message = "`#[async_trait]` hides this pattern's variables, so `once` can't check them. \
+                   Give the argument a plain name, and destructure it in the body with `let`. Then \
+                   use that name in the key, the `fingerprint` or `ignore(…)`";
+    Error::new(at, message)
+}
+
+fn report_unknown(args: &Args, function: &Function) -> Vec<Error> {
+    let known = function.parameter_names();
+    let known: Vec<String> = known.iter().map(|it| it.unraw().to_string()).collect();
+    let known: Vec<&str> = known.iter().map(String::as_str).collect();
+    let report = |name: &Ident| {
+        let word = name.unraw().to_string();
+        if known.contains(&word.as_str()) {
+            return None;
+        }
+        let fix = match nearest(&word, &known) {
+            Some(meant) => format!("did you mean `{meant}`?"),
+            None => "remove it from `ignore`".to_owned(),
+        };
+        let message = format!("this function has no argument `{name}`; {fix}");
+        Some(Error::new(name.span(), message))
+    };
+    args.ignored.iter().flatten().filter_map(report).collect()
+}
+
+/// Offers no edit to paste, because only the author knows which argument is an amount.
+fn describe(missing: &[&str], has_fingerprint: bool) -> String {
+    let running = if has_fingerprint {
+        "If this function already runs in production, don't change its fingerprint: that refuses \
+         the retries of paid requests until their results expire, and with \"forever\" for good. \
+         There, use `ignore(…)`, which keeps the current behaviour, and check the user before the \
+         call"
+    } else {
+        "A first fingerprint is safe to add in a running service, but changing it later refuses \
+         the retries of paid requests"
+    };
+    format!(
+        "`once` doesn't account for {}: a call with another value would get the first call's \
+         result, without running. Each argument must be in the key as a whole, read by the \
+         `fingerprint`, or named in `ignore(…)`.\n\
+         - An amount, or other data of the request, goes into the `fingerprint`.\n\
+         - So does a user, because a replay skips this function's own permission check. If each \
+         user has their own ids, the user belongs in the key instead.\n\
+         - A client, or what changes between retries, such as a trace id, goes into `ignore(…)`.\n\
+         {running}. Before you change a key, see `lockruntime::guide::key_changes`",
+        listed(missing, "and")
+    )
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    /// The fingerprint that the error suggests. Other arguments follow the key's placeholders.
-    fn suggest(placeholders: &str, parameters: &str) -> String {
-        let (placeholders, more) = placeholders.split_once(';').unwrap_or((placeholders, ""));
-        let tokens = format!("once = \"1h\", {more}").parse().unwrap();
-        let args = Args::parse(tokens, &mut Vec::new());
-        let item = format!("async fn f({parameters}) {{}}");
+    /// `arguments` follow the key's placeholders after a semicolon.
+    fn errors(key: &str, item: &str) -> Vec<String> {
+        let (key, arguments) = key.split_once(';').unwrap_or((key, ""));
+        let key = key.replace(' ', ">:<");
+        let attribute =
+            format!("key = \"a:<{key}>\", once = \"1h\", on_interrupted = \"run\", {arguments}");
+        let mut errors = Vec::new();
+        let args = Args::parse(attribute.parse().unwrap(), &mut errors);
         let function = Function::read(item.parse().unwrap()).unwrap();
-        let placeholders: Vec<_> = placeholders.split(' ').map(str::to_owned).collect();
-        check(&args, &function, &placeholders).map_or(String::new(), |mistake| {
-            let message = mistake.to_string();
-            let (_, rest) = message.split_once("as in `fingerprint = ").unwrap();
-            rest.split_once('`').unwrap().0.to_owned()
-        })
+        let plan = crate::decide::plan(&args, &function, &mut errors);
+        errors.extend(plan.into_iter().flat_map(|plan| plan.mistakes));
+        errors.iter().map(ToString::to_string).collect()
     }
 
-    #[test]
-    fn data_that_the_key_lacks_is_named_and_no_whole_struct_is_suggested() {
-        for (placeholders, parameters, expected) in [
-            ("id", "id: u64, cents: u64", "&cents"),
-            ("id", "user: &str, id: u64, rate: f64", "(&user, &rate)"),
-            ("id", "id: u64, note: Option<&'a String>", "&note"),
-            ("id", "id: u64, note: Cow<'_, str>", "&note"),
-            ("id", "id: u64, note: impl Into<String>", "&note"),
-            (
-                "id",
-                "id: u64, user: UserId, payee_id: Key",
-                "(&user, &payee_id)",
-            ),
-            ("id", "id: u64, Extension(user): Extension<Uuid>", "&user"),
-            ("id", "Path((user, id)): Path<(String, u64)>", "&user"),
-            ("id", "id: u64, Json(order): Json<Order>", "(&order.…)"),
-            ("id", "id: u64, form: web::Form<Order>", "(&form.…)"),
-            ("id", "id: u64, page: Option<Query<Page>>", "(&page.…)"),
-            ("id", "Json(Order { id, items, .. }): Json<Order>", "&items"),
-            ("id", "Order { id, items }: Order", "&items"),
-            (
-                "id",
-                "id: u64, body: Bytes, ids: &[u64], tags: Vec<String>",
-                "(&*body, &ids, &tags)",
-            ),
-            ("id", "id: u64, user: web::Path<String>", "&*user"),
-            (
-                "id",
-                "id: u64, token_amount: u64, retry_fee: u64, request: Value",
-                "(&token_amount, &retry_fee, &request)",
-            ),
-            (
-                "id",
-                "id: u64, cents: u64, attempt: u32, trace_id: &str",
-                "&cents",
-            ),
-            ("id", "id: u64, request_id: RequestId", "(…)"),
-            ("order.id", "order: &Order", "(&order.…)"),
-            ("order.id()", "order: &Order", "(&order.…)"),
-            ("path.0", "path: Path<(u64, u64)>", "(&path.…)"),
-            ("n; with(n = order.id)", "order: Order", "(&order.…)"),
-            ("id; with(id = a.id)", "a: A, id: u64", "(&a.…, &id)"),
-        ] {
-            assert_eq!(suggest(placeholders, parameters), expected, "{parameters}");
+    fn error(key: &str, parameters: &str) -> String {
+        errors(key, &format!("async fn f({parameters}) -> R {{}}")).concat()
+    }
+
+    /// Each case has the names that the error lists.
+    fn assert_missing(cases: &[(&str, &str, &str)]) {
+        for (key, parameters, expected) in cases {
+            let error = error(key, parameters);
+            let names = error.split(':').next().unwrap();
+            let names = names.trim_start_matches("`once` doesn't account for ");
+            let names = names.replace(['`', ','], "").replace(" and", "");
+            assert_eq!(names, *expected, "{key}: {parameters}");
         }
     }
 
     #[test]
-    fn a_fingerprint_that_leaves_the_user_out_is_no_excuse() {
-        for (fingerprint, parameters, is_mistake) in [
-            ("cents", "id: u64, cents: u64, user: &str", true),
-            ("cents", "id: u64, cents: u64, tenant_id: TenantId", true),
-            ("(cents, &user)", "id: u64, cents: u64, user: &str", false),
-            (
-                "(cents, user.len())",
-                "id: u64, cents: u64, user: &str",
-                false,
-            ),
-            ("false", "id: u64, user: &str", false),
+    fn every_argument_counts_whatever_its_type_or_name() {
+        assert_missing(&[
+            ("id", "user: &AuthUser, id: u64, sum: Money", "user sum"),
+            ("id", "id: u64, dry: bool, log: &mut Vec<u8>", "dry log"),
+            ("id", "id: u64, _user: User, __x: u8, N: u8", "_user __x N"),
+            ("id", "id: u64, __arg1: u8", "__arg1"),
+            ("id", "id: u64, Payload(order): Payload<Order>", "order"),
+            ("id", "Path((user, id)): Path<(String, u64)>", "user"),
+            ("id", "Json(Order { id, items, .. }): Json<Order>", "items"),
+            ("id", "id: u64, #[cfg(unix)] r#type: u8", "type"),
+            ("id", "id: u64, _: u64, Admin: Admin, (): ()", ""),
+            ("id; when = !dry", "id: u64, dry: bool", "dry"),
+        ]);
+    }
+
+    #[test]
+    fn a_key_only_covers_what_it_has_in_full() {
+        assert_missing(&[
+            ("order r#type", "order: Order, r#type: u8", ""),
+            ("order.id", "order: &Order", "order"),
+            ("order.id()", "order: &Order", "order"),
+            ("id.0", "id: BoletoId", "id"),
+            ("id; with(id = id_of(&order))", "order: Order", "order"),
+            ("sku; with(sku = sku.trim())", "sku: &str", "sku"),
+            ("id; with(id = a.id)", "a: A, id: u64", "a id"),
+            ("p.0 p.1", "p: &(u64, u64)", ""),
+            ("p.0 p.1", "p: web::Path<(u64, u64)>", ""),
+            ("p.0.0 p.0.1", "p: Path<(u64, u64)>", ""),
+            ("p.0 p.1", "Path(p): Path<(u64, u64)>", ""),
+            ("p.0 p.1.0 p.1.1", "p: (u64, (u8, u8))", ""),
+            ("p.0", "p: Path<(u64, u64)>", "p"),
+            ("p.0.id p.1", "p: (Order, u64)", "p"),
+            ("p.0 p.1", "p: Signed<(u64, u64)>", "p"),
+        ]);
+    }
+
+    #[test]
+    fn a_fingerprint_only_covers_what_it_reads() {
+        for (arguments, expected) in [
+            ("fingerprint = &memo", "sum"),
+            ("fingerprint = \"<memo>\"", "sum"),
+            ("fingerprint = \"<memo>:<sum.cents>\"", ""),
+            ("fingerprint = (sum.cents, memo.len())", ""),
+            ("fingerprint = format!(\"{sum:?}{memo}\")", ""),
+            ("fingerprint = (memo.sum, memo.sum())", "sum"),
+            ("fingerprint = (sum::of(memo), Memo::sum, sum!())", "sum"),
+            ("fingerprint = Print { sum: memo }", "sum"),
+            ("fingerprint = memo.map(|sum| sum.cents)", "sum"),
+            ("fingerprint = (memo.map(|sum| sum.cents), sum)", ""),
+            ("fingerprint = memo.map(|it| it * sum)", ""),
+            ("fingerprint = &memo[..sum]", ""),
+            ("with(a = sum.0, b = a + 1), fingerprint = (b, memo)", ""),
+            ("with(sum = memo.len()), fingerprint = sum", "sum"),
+            ("fingerprint = false", ""),
+            ("fingerprint = sum, ignore(memo)", ""),
+            ("ignore(memo)", "sum"),
         ] {
-            let tokens = format!("once = \"1h\", fingerprint = {fingerprint}");
-            let args = Args::parse(tokens.parse().unwrap(), &mut Vec::new());
-            let item = format!("async fn f({parameters}) {{}}");
-            let function = Function::read(item.parse().unwrap()).unwrap();
-            let mistake = check(&args, &function, &["id".to_owned()]);
-            assert_eq!(mistake.is_some(), is_mistake, "{fingerprint}: {parameters}");
+            let key = format!("id; {arguments}");
+            assert_missing(&[(&key, "id: u64, sum: Money, memo: String", expected)]);
         }
     }
 
     #[test]
-    fn state_and_what_the_key_covers_need_no_fingerprint() {
-        for (placeholders, parameters) in [
-            (
-                "id",
-                "&self, bank: &Bank, db: PgPool, id: u64, dry: bool, _: u64, log: &mut Vec<u8>",
-            ),
-            (
-                "id",
-                "State(name): State<String>, data: Data<String>, id: u64",
-            ),
-            ("id", "Extension(bank): Extension<Arc<Bank>>, id: u64"),
-            ("app.tenant self.tenant", "&self, State(app): State<App>"),
-            ("order", "Json(order): Json<Order>"),
-            ("id.0 email.trim()", "id: BoletoId, email: &str"),
-            ("key.as_str() r#type", "key: IdempotencyKey, r#type: u8"),
-            ("path.0 path.1", "path: Path<(u64, u64)>"),
-            ("path.0", "path: Path<u64>"),
-            ("sku; with(sku = sku.to_uppercase())", "sku: &str"),
-            ("n; with(n = hash(&order))", "order: Json<Order>"),
-            ("n; with(n = format!(\"{a}-{b}\"))", "a: u8, b: u8"),
-            ("id; fingerprint = false", "id: u64, trace: &str"),
-            (
-                "id; fingerprint = cents",
-                "id: u64, cents: u64, trace: &str",
-            ),
+    fn state_is_exempt_unless_the_key_reads_it() {
+        let state = "&self, State(app): State<App>, data: web::Data<D>, db: &PgPool, id: u64";
+        assert_missing(&[
+            ("id", state, ""),
+            ("id self.tenant app.tenant", state, "self app"),
+            ("id n; with(m = data.n, n = m + db.n)", state, "data db"),
+            ("id self.tenant; ignore(self)", state, ""),
+            ("id self.id; fingerprint = self.cents", state, ""),
+            ("id", "id: u64, a: State, b: Data<'_>, c: CarPool", "a b c"),
+        ]);
+    }
+
+    #[test]
+    fn a_resource_is_exempt_only_as_a_whole() {
+        assert_missing(&[
+            ("id; manager = &locks", "id: u64, locks: L", ""),
+            ("id; manager = &mut *(locks)", "id: u64, locks: L", ""),
+            ("id; manager = app.locks", "id: u64, app: App", "app"),
+            ("id; manager = of(user)", "id: u64, user: User", "user"),
+        ]);
+    }
+
+    #[test]
+    fn an_unknown_name_in_ignore_is_the_only_error() {
+        for (arguments, expected) in [
+            ("ignore(bnak)", "`bnak`; did you mean `bank`?"),
+            ("ignore(self)", "`self`; remove it from `ignore`"),
+            ("ignore(x), fingerprint = false", "remove it from `ignore`"),
+            ("ignore(bank.url)", "`ignore(bank)`"),
+            ("ignore = bank", "`ignore(bank)`"),
+            ("skip(bank)", "`ignore(bank)`"),
         ] {
-            assert_eq!(suggest(placeholders, parameters), "", "{parameters}");
+            let error = error(&format!("id; {arguments}"), "id: u64, bank: &Bank");
+            assert!(error.ends_with(expected), "{arguments}: {error}");
         }
+    }
+
+    #[test]
+    fn a_pattern_below_async_trait_needs_a_name_but_a_wildcard_does_not() {
+        let method = |binding: &str| {
+            format!(
+                "fn f(id: u64, __arg1: P) -> Pin<Box<dyn Future<Output = R>>> {{ \
+                 Box::pin(async move {{ let id = id; {binding} pay() }}) }}"
+            )
+        };
+        assert_eq!(errors("id", &method("let __arg1 = __arg1;")), [""; 0]);
+        let pattern = method("let (a, b) = { let __arg1 = __arg1; __arg1 };");
+        for key in ["id", "id; ignore(a, b)"] {
+            let errors = errors(key, &pattern);
+            assert!(errors.len() == 1 && errors[0].contains("a plain name"));
+        }
+        assert_eq!(errors("id; fingerprint = false", &pattern), [""; 0]);
+    }
+
+    #[test]
+    fn the_error_offers_no_opt_out_and_no_change_of_a_running_fingerprint() {
+        let parameters = "id: u64, cents: u64, user: User";
+        let first = error("id", parameters);
+        let changed = error("id; fingerprint = cents", parameters);
+        assert!(first.contains("A first fingerprint is safe"), "{first}");
+        assert!(
+            changed.contains("don't change its fingerprint"),
+            "{changed}"
+        );
+        assert!(!(first + &changed).contains("fingerprint ="));
     }
 }

@@ -1,72 +1,122 @@
-//! Finds the tasks that a function spawns, by the names of the usual functions.
+//! Finds the code of a function that may run in a spawned task.
+//!
+//! A future or a closure can reach a spawn through any variable or wrapper, so each one counts as
+//! spawned if the function spawns anything outside it. The async block that `#[instrument]` or
+//! `#[async_trait]` puts around the whole body has every spawn inside it, and so doesn't count.
 
-use proc_macro2::{Delimiter, Ident, TokenStream, TokenTree};
+use proc_macro2::{Delimiter, TokenStream, TokenTree};
 
-use crate::tokens::regrouped;
+use crate::parse::closure;
+use crate::tokens::{is_punct, is_word, regrouped};
 
-/// tokio's functions, and actix-web's `web::block`.
-const SPAWNS: [&str; 5] = [
-    "spawn",
-    "spawn_blocking",
-    "spawn_local",
-    "spawn_on",
-    "block",
-];
+/// Drops the code that may be spawned, because a task's effects belong to no function.
+pub(super) fn without_spawned(body: TokenStream) -> TokenStream {
+    let body: Vec<TokenTree> = body.into_iter().collect();
+    match count_spawns(&body) {
+        0 => body.into_iter().collect(),
+        spawns => drop_deferred(&body, spawns),
+    }
+}
 
-/// Drops the code of spawned tasks, whose effects belong to no function.
-pub(super) fn without_spawned(tokens: TokenStream) -> TokenStream {
-    let tokens: Vec<TokenTree> = tokens.into_iter().collect();
+/// Drops each async block, closure and inner function that has fewer than all `spawns`.
+fn drop_deferred(tokens: &[TokenTree], spawns: usize) -> TokenStream {
     let mut kept = TokenStream::new();
-    let mut rest = tokens.as_slice();
-    while let [first, after @ ..] = rest {
-        let task = find_task(first, after).filter(|task| !is_scoped(task));
-        rest = after.get(task.map_or(0, <[_]>::len)..).unwrap_or_default();
-        kept.extend([match first {
-            TokenTree::Group(group) => regrouped(group, without_spawned(group.stream())).into(),
+    let mut index = 0;
+    while let Some((before, rest @ [token, ..])) = tokens.split_at_checked(index) {
+        if let Some(deferred) = find_deferred(before, rest)
+            && count_spawns(deferred) < spawns
+        {
+            index += deferred.len();
+            continue;
+        }
+        kept.extend([match token {
+            TokenTree::Group(group) => {
+                let inside = Vec::from_iter(group.stream());
+                regrouped(group, drop_deferred(&inside, spawns)).into()
+            }
             token => token.clone(),
         }]);
+        index += 1;
     }
     kept
 }
 
-/// The tokens after `first` that make a task: the arguments of a spawn, or the rest of a `let`
-/// whose variable is spawned later.
-fn find_task<'a>(first: &TokenTree, after: &'a [TokenTree]) -> Option<&'a [TokenTree]> {
-    match after {
-        [arguments, ..] if spawned_by(first, arguments).is_some() => after.get(..1),
-        [TokenTree::Ident(name), ..] if is_word(first, "let") && is_spawned(name, after) => after
-            .split(|token| matches!(token, TokenTree::Punct(it) if it.as_char() == ';'))
-            .next(),
-        _ => None,
-    }
-}
-
-fn spawned_by(function: &TokenTree, arguments: &TokenTree) -> Option<TokenStream> {
-    let TokenTree::Group(group) = arguments else {
-        return None;
-    };
-    let is_spawn = SPAWNS.iter().any(|name| is_word(function, name));
-    (is_spawn && group.delimiter() == Delimiter::Parenthesis).then(|| group.stream())
-}
-
-fn is_spawned(name: &Ident, tokens: &[TokenTree]) -> bool {
-    let mut pairs = tokens.iter().zip(tokens.iter().skip(1));
-    pairs.any(|(before, token)| match (spawned_by(before, token), token) {
-        (Some(task), _) => *name == task.to_string(),
-        (None, TokenTree::Group(group)) => is_spawned(name, &Vec::from_iter(group.stream())),
+/// The async block, closure or inner function that starts `rest`.
+fn find_deferred<'a>(before: &[TokenTree], rest: &'a [TokenTree]) -> Option<&'a [TokenTree]> {
+    let is_block = |token: &TokenTree| match token {
+        // A `$body:block` of `macro_rules` has invisible delimiters.
+        TokenTree::Group(group) => matches!(group.delimiter(), Delimiter::Brace | Delimiter::None),
         _ => false,
-    })
+    };
+    let length = match rest {
+        [first, block, ..] if is_word(first, "async") && is_block(block) => 2,
+        [first, _move, block, ..] if is_word(first, "async") && is_block(block) => 3,
+        [first, TokenTree::Ident(_), ..] if is_word(first, "fn") => {
+            rest.iter().position(is_block)? + 1
+        }
+        _ => closure::read(before, rest)?.1,
+    };
+    rest.get(..length)
 }
 
-/// A `scope` inside the task's own block comes too late to find the function that has spawned it.
-fn is_scoped(task: &[TokenTree]) -> bool {
-    let is_scope = |token: &TokenTree| is_word(token, "scope");
-    match task {
-        [TokenTree::Group(arguments)] => arguments.stream().into_iter().any(|it| is_scope(&it)),
-        statement => statement.iter().any(is_scope),
+/// Counts names such as `spawn` and `spawn_blocking`, and actix-web's `web::block`.
+fn count_spawns(tokens: &[TokenTree]) -> usize {
+    let count = |(index, token): (usize, &TokenTree)| match token {
+        TokenTree::Group(group) => count_spawns(&Vec::from_iter(group.stream())),
+        TokenTree::Ident(name) if name == "block" => usize::from(match tokens.get(index + 1) {
+            Some(TokenTree::Group(next)) => next.delimiter() == Delimiter::Parenthesis,
+            Some(next) => is_punct(next, ':'),
+            None => false,
+        }),
+        TokenTree::Ident(name) => usize::from(name.to_string().split('_').any(|it| it == "spawn")),
+        TokenTree::Punct(_) | TokenTree::Literal(_) => 0,
+    };
+    tokens.iter().enumerate().map(count).sum()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::decide::interruptions::find_effect;
+
+    fn counts(body: &str) -> bool {
+        let body = body.replace("EFFECT", "start_effect()");
+        find_effect(without_spawned(body.parse().unwrap())).is_some()
     }
-}
 
-fn is_word(token: &TokenTree, word: &str) -> bool {
-    matches!(token, TokenTree::Ident(ident) if ident == word)
+    #[test]
+    fn an_effect_in_a_block_or_closure_does_not_count_beside_a_spawn() {
+        for body in [
+            "let task = async { EFFECT; }; spawn(task.in_current_span())",
+            "let mut task = async move { EFFECT; }; set.spawn(task)",
+            "spawn(TENANT.scope(1, async { EFFECT; }))",
+            "spawn(locks.scope(async { EFFECT; }))",
+            "spawn(async { EFFECT; spawn(audit()); })",
+            "async { EFFECT; }.await; spawn(audit());",
+            "[async { EFFECT; }].map(tokio::spawn)",
+            "pool.spawn_pinned(|| async { EFFECT; })",
+            "spawn_blocking(move || charge::<A, B>(EFFECT))",
+            "let work = |a, b| -> Result<A, B> { EFFECT; }; web::block(work)",
+            "let work = async |id| { EFFECT; }; spawn::<_>(work(1))",
+            "async fn work() { EFFECT; } spawn(work())",
+            "let instrumented = async move { spawn(async { EFFECT; }) };",
+        ] {
+            assert!(!counts(body), "{body}");
+        }
+    }
+
+    #[test]
+    fn an_effect_counts_if_nothing_around_it_can_be_spawned() {
+        for body in [
+            "let task = async { charge() }; EFFECT; spawn(task)",
+            "timeout(limit, async { EFFECT; }).await",
+            "let block = 1; if block { retry(|| EFFECT) }",
+            "Box::pin(async move { async move { EFFECT; spawn(audit()); }.await })",
+            "if a || b? || c | d { EFFECT; } spawn(audit());",
+            "match a { A | B => EFFECT, C | D => spawn(audit()) }",
+            "join(a.map(|it| it.id), EFFECT); spawn(audit());",
+        ] {
+            assert!(counts(body), "{body}");
+        }
+    }
 }

@@ -8,7 +8,7 @@ use crate::parse::pattern;
 use crate::parse::signature::{Function, ungrouped};
 use crate::parse::spelling::to_snake_case;
 
-pub(super) const SCALARS: [&str; 15] = [
+const SCALARS: [&str; 15] = [
     "u8", "u16", "u32", "u64", "u128", "usize", "i8", "i16", "i32", "i64", "i128", "isize", "str",
     "String", "Uuid",
 ];

@@ -10,6 +10,7 @@ use crate::decide::key::{Key, KeyPart, Value, values};
 use crate::decide::kind::Holder;
 use crate::generate::parameter::{Parameters, quiet};
 use crate::parse::args::Args;
+use crate::parse::argument::Argument;
 use crate::parse::value::{Access, Fingerprint, Length, Mode};
 
 /// The statements that create `__lockruntime_call` from the attribute's arguments and the filled key. They only borrow the function's arguments.
@@ -88,9 +89,14 @@ fn set_result_options(plan: &Plan<'_>) -> TokenStream {
         Holder::OwnTransaction(_) => set(mixed!(Call::stores_in), &mixed!(&__lockruntime_database)),
         Holder::CallersTransaction(_) => set(mixed!(Call::stores_within), &TokenStream::new()),
     };
-    if plan.args.refuses_if_interrupted {
-        let refuse = mixed!(__lockruntime_private::OnInterrupted::Refuse);
-        statements.extend(set(mixed!(Call::on_interrupted), &refuse));
+    // The runtime tells a stated "run" from a `transaction` that states nothing.
+    if plan.args.has(Argument::OnInterrupted) {
+        let choice = if plan.args.refuses_if_interrupted {
+            mixed!(__lockruntime_private::OnInterrupted::Refuse)
+        } else {
+            mixed!(__lockruntime_private::OnInterrupted::Run)
+        };
+        statements.extend(set(mixed!(Call::on_interrupted), &choice));
     }
     // the name of a closure's type has the function's path, with the type of a method
     let closure = mixed!(__lockruntime_private::type_name_of_val(&|| {}));

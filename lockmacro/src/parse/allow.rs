@@ -17,20 +17,18 @@ pub(crate) enum Check {
     OnceBelow,
     ReleaseBeforeCommit,
     ResultBeforeCommit,
-    SharedResult,
     StackedKeys,
     UnusedTransaction,
 }
 
 impl Check {
-    const ALL: [Self; 9] = [
+    const ALL: [Self; 8] = [
         Self::EffectInHelper,
         Self::EffectOfCaller,
         Self::LiteralText,
         Self::OnceBelow,
         Self::ReleaseBeforeCommit,
         Self::ResultBeforeCommit,
-        Self::SharedResult,
         Self::StackedKeys,
         Self::UnusedTransaction,
     ];
@@ -43,7 +41,6 @@ impl Check {
             Self::OnceBelow => "once_below",
             Self::ReleaseBeforeCommit => "release_before_commit",
             Self::ResultBeforeCommit => "result_before_commit",
-            Self::SharedResult => "shared_result",
             Self::StackedKeys => "stacked_keys",
             Self::UnusedTransaction => "unused_transaction",
         }
@@ -68,6 +65,12 @@ pub(crate) fn parse(input: ParseStream<'_>) -> Result<Vec<Check>, Error> {
         .parse2(group.stream())
         .map_err(|error| wrong(error.span()))?;
     let find = |name: &Ident| {
+        if name == "shared_result" {
+            let message = "`allow(shared_result)` no longer exists; name the argument instead, as \
+                           in `ignore(user)`, which keeps the current behaviour. A replay skips \
+                           this function's own permission check, so check the user before the call";
+            return Err(Error::new(name.span(), message));
+        }
         let check = Check::ALL.into_iter().find(|check| name == check.name());
         check.ok_or_else(|| wrong(name.span()))
     };

@@ -9,6 +9,7 @@ use crate::parse::allow::{self, Check};
 use crate::parse::argument::Argument;
 use crate::parse::computed::Computed;
 use crate::parse::duration::Use;
+use crate::parse::ignore;
 use crate::parse::value::{self, Access, Fingerprint, Length, Mode};
 use crate::parse::words::{self, Word};
 
@@ -26,6 +27,8 @@ pub(crate) struct Args {
     pub(crate) once: Option<Length>,
     /// Also `None` for `fingerprint = false`.
     pub(crate) fingerprint: Option<Fingerprint>,
+    /// The arguments that a retry may change. `None` if it is missing, or wrong and reported.
+    pub(crate) ignored: Option<Vec<Ident>>,
     /// Computed values for the placeholders.
     pub(crate) with: Computed,
     /// Whether it is normal that the lock is held, and waited for, without end.
@@ -115,6 +118,7 @@ impl Args {
                 Argument::Permits => all.extend(&self.permits),
                 Argument::Key
                 | Argument::Mode
+                | Argument::Ignore
                 | Argument::OnInterrupted
                 | Argument::ResultName
                 | Argument::Transaction
@@ -161,6 +165,10 @@ impl Args {
             }
             Argument::Allow if input.peek(syn::token::Paren) => self.allowed = allow::parse(input)?,
             Argument::Allow => return Err(wrong("`allow` takes its checks in parentheses")),
+            Argument::Ignore if input.peek(syn::token::Paren) => {
+                self.ignored = Some(ignore::parse(input)?);
+            }
+            Argument::Ignore => return Err(wrong("`ignore` takes its names in parentheses")),
             Argument::Key => self.keys = value::keys(&value()?)?,
             Argument::Lease => self.lease = Some(value::length(value()?, Use::Lease)?),
             Argument::Wait => self.wait = Some(value::length(value()?, Use::Wait)?),
@@ -347,7 +355,7 @@ mod tests {
             ("resource = \"a\"", "use `key` instead"),
             (
                 "colour = 3",
-                "the supported arguments are `key`, `with`, `lease`, `mode`, `wait`, `max_hold`, `min_hold`, `once`, `fingerprint`, `on_interrupted`, `result_name`, `within`, `transaction`, `pool`, `max_waiters`, `permits`, `access`, `watchdog`, `on_lost`, \
+                "the supported arguments are `key`, `with`, `lease`, `mode`, `wait`, `max_hold`, `min_hold`, `once`, `fingerprint`, `ignore`, `on_interrupted`, `result_name`, `within`, `transaction`, `pool`, `max_waiters`, `permits`, `access`, `watchdog`, `on_lost`, \
                  `reentrant`, `endless`, `release`, `manager`, `or_else`, `when`, `guard`, `allow` and `crate`",
             ),
             ("fingerprint = \"<a>\"", "requires `once`"),
@@ -394,12 +402,14 @@ mod tests {
                 "the name of a check: `effect_in_helper`",
             ),
             ("allow(\"literal_text\")", "the name of a check"),
+            ("allow(shared_result)", "`ignore(user)`"),
+            ("ignore(bank)", "requires `once`"),
             ("fingerprint = false", "requires `once`"),
             ("once = \"1h\", fingerprint = true", "must be a template"),
             ("with = id", "in parentheses"),
             ("with(id)", "a name and an expression"),
             ("with(a = 1, a = 2)", "specified twice"),
-            ("once = \"9000h\"", "`once = \"365d\"`"),
+            ("once = \"9000h\"", "`once = \"forever\"`"),
             ("idempotent = \"1h\"", "use `once` instead"),
             ("permits = 0", "must be at least 1"),
             ("permits = \"3\"", "`permits = 3`"),

@@ -21,14 +21,23 @@ const LONGEST_LEASE: u64 = 24 * 3_600_000;
 const LONGEST_WAIT: u64 = 365 * 24 * 3_600_000;
 /// `max_hold` can be as long as `wait`.
 const LONGEST_MAX_HOLD: u64 = LONGEST_WAIT;
+/// 100 years, the TTL that the runtime takes for "forever".
+const FOREVER: u64 = 36_525 * 24 * 3_600_000;
 
 /// Returns milliseconds, or an error message that says what to write. The grammar is that of `humantime`, as in `lockctl`.
 pub(crate) fn parse(text: &str, purpose: Use) -> Result<u64, String> {
+    if purpose == Use::Once && text == "forever" {
+        return Ok(FOREVER);
+    }
     let (name, example) = (purpose.name(), purpose.example());
     let given = format!("`{name} = {text:?}`");
     let mut units = text.split(|c: char| !c.is_alphabetic());
     if let Some(unit) = units.find(|unit| AMBIGUOUS.contains(unit)) {
         return Err(match unit {
+            _ if purpose == Use::Once && unit != "M" => format!(
+                "{given} is ambiguous: months and years differ in length; write days, up to \
+                 \"365d\", or `once = \"forever\"`"
+            ),
             "M" => format!(
                 "{given} is ambiguous: `M` may be minutes or months; write `m` for minutes, or days, as in \"30d\""
             ),
@@ -60,6 +69,10 @@ pub(crate) fn parse(text: &str, purpose: Use) -> Result<u64, String> {
             (None, DurationError::UnknownUnit { unit, .. }) if !unit.is_empty() => {
                 format!("{given} has an unknown unit `{unit}`; use ms, s, m, h, d or w")
             }
+            (None, _) if purpose == Use::Once => format!(
+                "{given} is not a duration; write a number and a unit, as in `once = \"24h\"`, or \
+                 `once = \"forever\"`"
+            ),
             (None, _) => format!(
                 "{given} is not a duration; write a number and a unit: `{name} = {example:?}`"
             ),
@@ -128,7 +141,10 @@ impl Use {
             Self::Wait => "omit `wait` if you want no limit",
             Self::MaxHold => "omit `max_hold` if you want no limit",
             Self::MinHold => "the longest min_hold is \"24h\"",
-            Self::Once => "a result can be stored for at most a year: `once = \"365d\"`",
+            Self::Once => {
+                "the longest TTL is \"365d\"; to keep the result for good, write \
+                 `once = \"forever\"`"
+            }
         }
     }
 
@@ -225,6 +241,16 @@ mod tests {
         ] {
             let message = parse(text, purpose).unwrap_err();
             assert!(message.contains(part), "{text}: {message}");
+        }
+    }
+
+    #[test]
+    fn only_a_result_can_last_forever() {
+        assert_eq!(parse("forever", Use::Once), Ok(3_155_760_000_000));
+        assert!(parse("forever", Use::Wait).is_err() && lease("forever").is_err());
+        for text in ["366d", "3650d", "36525d", "10y", "Forever", "never"] {
+            let message = parse(text, Use::Once).unwrap_err();
+            assert!(message.ends_with("`once = \"forever\"`"), "{message}");
         }
     }
 

@@ -162,7 +162,12 @@ async fn pay_locked(app: App, Path(id): Path<i64>) -> Result<String, LockError> 
     Ok(deposit(&app, id).await)
 }
 
-#[distributed_lock(key = "boleto:<id>", once = "24h", on_interrupted = "refuse")]
+#[distributed_lock(
+    key = "boleto:<id>",
+    once = "24h",
+    on_interrupted = "refuse",
+    ignore(app)
+)]
 async fn pay_once(app: App, Path(id): Path<i64>) -> Result<String, LockError> {
     lockruntime::start_effect();
     Ok(deposit(&app, id).await)

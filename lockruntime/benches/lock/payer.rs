@@ -68,6 +68,7 @@ fn charge(id: u64, ran: &mut bool) -> String {
     once = "24h",
     on_interrupted = "run",
     fingerprint = "<id>",
+    ignore(ran),
     wait = "5s",
     max_hold = "20s",
     manager = locks

@@ -23,13 +23,14 @@ const SECOND: Duration = Duration::from_secs(1);
     key = "order",
     once = "24h",
     on_interrupted = "refuse",
-    allow(effect_in_helper)
+    allow(effect_in_helper),
+    ignore(work)
 )]
 async fn checkout(work: impl Future<Output = Done>) -> Done {
     work.await
 }
 
-#[distributed_lock(key = "invoice", once = "24h", on_interrupted = "run")]
+#[distributed_lock(key = "invoice", once = "24h", on_interrupted = "run", ignore(work))]
 async fn run_once(work: impl Future<Output = Done>) -> Done {
     work.await
 }

@@ -13,7 +13,12 @@ async fn on_new_backend(test: impl Future<Output = ()>) {
     TestLocks::new().manager().scope(test).await;
 }
 
-#[distributed_lock(key = "result:<id>", once = "2d", on_interrupted = "run")]
+#[distributed_lock(
+    key = "result:<id>",
+    once = "2d",
+    on_interrupted = "run",
+    ignore(value)
+)]
 async fn pay<T: Serialize + DeserializeOwned>(id: u64, value: T) -> Result<T, LockError> {
     Ok(value)
 }

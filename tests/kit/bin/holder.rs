@@ -241,7 +241,12 @@ struct Receipt {
     number: u64,
 }
 
-#[distributed_lock(key = "boleto:<id>", once = "24h", on_interrupted = "run")]
+#[distributed_lock(
+    key = "boleto:<id>",
+    once = "24h",
+    on_interrupted = "run",
+    ignore(keyed, bank)
+)]
 async fn charge_once(id: u64, keyed: bool, bank: &Witness) -> Result<Receipt, LockError> {
     Ok(charge_bank(id, keyed, bank).await)
 }

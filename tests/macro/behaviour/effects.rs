@@ -25,13 +25,14 @@ async fn time_out() -> Outcome {
     key = "<key>",
     once = "24h",
     on_interrupted = "refuse",
-    allow(effect_in_helper)
+    allow(effect_in_helper),
+    ignore(body)
 )]
 async fn refusing(key: &str, body: impl Future<Output = Outcome>) -> Outcome {
     body.await
 }
 
-#[distributed_lock(key = "<key>", once = "24h", on_interrupted = "run", when = is_locked)]
+#[distributed_lock(key = "<key>", once = "24h", on_interrupted = "run", when = is_locked, ignore(is_locked, body))]
 async fn rerunning(key: &str, is_locked: bool, body: impl Future<Output = Outcome>) -> Outcome {
     body.await
 }

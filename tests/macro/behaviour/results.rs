@@ -155,11 +155,11 @@ async fn a_call_without_its_lock_neither_reads_nor_stores() {
 
 #[tokio::test]
 async fn the_type_of_a_value_may_be_generic_or_hidden() {
-    #[distributed_lock(key = "value", once = "24h", on_interrupted = "run")]
+    #[distributed_lock(key = "value", once = "24h", on_interrupted = "run", ignore(value))]
     async fn value<T: lockruntime::Storable + Send>(value: T) -> Result<T, LockError> {
         Ok(value)
     }
-    #[distributed_lock(key = "output", once = "24h", on_interrupted = "run")]
+    #[distributed_lock(key = "output", once = "24h", on_interrupted = "run", ignore(output))]
     async fn output<R: lockruntime::OnceOutput + lockruntime::FromLockError>(output: R) -> R {
         output
     }

@@ -26,7 +26,8 @@ impl Shop {
         key = "order:1",
         once = "24h",
         on_interrupted = "run",
-        max_hold = "60s"
+        max_hold = "60s",
+        ignore(takes)
     )]
     async fn checkout(&self, takes: Duration) -> Result<u8, LockError> {
         self.note("charged");

@@ -19,7 +19,12 @@ fn manager(redis: &RedisServer, [old, new]: [&str; 2]) -> LockManager {
     builder.build().unwrap()
 }
 
-#[distributed_lock(key = "boleto:<id>", once = "24h", on_interrupted = "run")]
+#[distributed_lock(
+    key = "boleto:<id>",
+    once = "24h",
+    on_interrupted = "run",
+    ignore(charges)
+)]
 async fn pay(id: u64, charges: &AtomicU32) -> Result<(), LockError> {
     charges.fetch_add(1, SeqCst);
     Ok(())

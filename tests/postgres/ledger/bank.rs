@@ -89,7 +89,7 @@ impl Bank {
         paid
     }
 
-    #[distributed_lock(key = "boleto:<id>", once = "24h", result_name = "pay", transaction = tx, pool = self.database, manager = locks)]
+    #[distributed_lock(key = "boleto:<id>", once = "24h", result_name = "pay", transaction = tx, pool = self.database, manager = locks, ignore(patience))]
     async fn pay_with_transaction(
         &self,
         locks: &LockManager,
@@ -100,7 +100,7 @@ impl Bank {
     }
 
     /// The control.
-    #[distributed_lock(key = "boleto:<id>", once = "24h", on_interrupted = "run", manager = locks)]
+    #[distributed_lock(key = "boleto:<id>", once = "24h", on_interrupted = "run", manager = locks, ignore(patience))]
     async fn pay_without_transaction(
         &self,
         locks: &LockManager,
@@ -114,7 +114,7 @@ impl Bank {
     }
 }
 
-#[distributed_lock(key = "boleto:<id>", once = "24h", result_name = "pay", within = tx, manager = locks)]
+#[distributed_lock(key = "boleto:<id>", once = "24h", result_name = "pay", within = tx, manager = locks, ignore(patience))]
 async fn pay_within(
     locks: &LockManager,
     tx: &mut Tx<'_>,

@@ -219,7 +219,7 @@ async fn book(tx: &mut PgConnection, key: &str, pause: Duration) -> Outcome<i64>
     Ok(sqlx::query_scalar(BOOK).bind(key).fetch_one(tx).await?)
 }
 
-#[distributed_lock(key = "<key>", once = "24h", within = tx, manager = locks)]
+#[distributed_lock(key = "<key>", once = "24h", within = tx, manager = locks, ignore(pause))]
 async fn book_once(
     locks: &LockManager,
     tx: &mut PgConnection,
@@ -239,7 +239,7 @@ async fn book_with_tokio_postgres(
     Ok(tx.query_one(&book, &[&key]).await?.get(0))
 }
 
-#[distributed_lock(key = "<key>", once = "24h", within = tx, manager = locks)]
+#[distributed_lock(key = "<key>", once = "24h", within = tx, manager = locks, ignore(pause))]
 async fn book_once_with_deadpool(
     locks: &LockManager,
     tx: &deadpool_postgres::Transaction<'_>,

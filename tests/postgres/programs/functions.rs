@@ -109,15 +109,15 @@ functions! {
     false, Mode::Reject => Result<usize, Failure>, [mode = "reject"];
     false, Mode::Skip(Returns::Unit) => (), [mode = "skip"];
     false, Mode::Skip(Returns::UnitOrElse) => (), [mode = "skip", or_else = leave_for_later];
-    true, Mode::Skip(Returns::UnitOrElse) => (), [once = "24h", result_name = "pay", mode = "skip", or_else = leave_for_later];
+    true, Mode::Skip(Returns::UnitOrElse) => (), [once = "24h", fingerprint = false, result_name = "pay", mode = "skip", or_else = leave_for_later];
     false, Mode::Skip(Returns::Option) => Option<usize>, [mode = "skip"];
     false, Mode::Skip(Returns::ResultOfUnit) => Result<(), Failure>, [mode = "skip"];
     false, Mode::Skip(Returns::ResultOfOption) => Result<Option<usize>, Failure>, [mode = "skip"];
-    true, Mode::Queue => Result<usize, Failure>, [once = "24h", result_name = "pay"];
-    true, Mode::Reject => Result<usize, Failure>, [once = "24h", result_name = "pay", mode = "reject"];
-    true, Mode::Skip(Returns::Unit) => (), [once = "24h", result_name = "pay", mode = "skip"];
-    true, Mode::Skip(Returns::ResultOfUnit) => Result<(), Failure>, [once = "24h", result_name = "pay", mode = "skip"];
-    true, Mode::Skip(Returns::ResultOfOption) => Result<Option<usize>, Failure>, [once = "24h", result_name = "pay", mode = "skip"];
+    true, Mode::Queue => Result<usize, Failure>, [once = "24h", fingerprint = false, result_name = "pay"];
+    true, Mode::Reject => Result<usize, Failure>, [once = "24h", fingerprint = false, result_name = "pay", mode = "reject"];
+    true, Mode::Skip(Returns::Unit) => (), [once = "24h", fingerprint = false, result_name = "pay", mode = "skip"];
+    true, Mode::Skip(Returns::ResultOfUnit) => Result<(), Failure>, [once = "24h", fingerprint = false, result_name = "pay", mode = "skip"];
+    true, Mode::Skip(Returns::ResultOfOption) => Result<Option<usize>, Failure>, [once = "24h", fingerprint = false, result_name = "pay", mode = "skip"];
 }
 
 functions! {
@@ -127,11 +127,11 @@ functions! {
     false, Mode::Skip(Returns::Unit) => (), [mode = "skip"];
     false, Mode::Skip(Returns::ResultOfUnit) => Result<(), Failure>, [mode = "skip"];
     false, Mode::Skip(Returns::ResultOfOption) => Result<Option<usize>, Failure>, [mode = "skip"];
-    true, Mode::Queue => Result<usize, Failure>, [once = "24h", result_name = "pay"];
-    true, Mode::Reject => Result<usize, Failure>, [once = "24h", result_name = "pay", mode = "reject"];
-    true, Mode::Skip(Returns::Unit) => (), [once = "24h", result_name = "pay", mode = "skip"];
-    true, Mode::Skip(Returns::ResultOfUnit) => Result<(), Failure>, [once = "24h", result_name = "pay", mode = "skip"];
-    true, Mode::Skip(Returns::ResultOfOption) => Result<Option<usize>, Failure>, [once = "24h", result_name = "pay", mode = "skip"];
+    true, Mode::Queue => Result<usize, Failure>, [once = "24h", fingerprint = false, result_name = "pay"];
+    true, Mode::Reject => Result<usize, Failure>, [once = "24h", fingerprint = false, result_name = "pay", mode = "reject"];
+    true, Mode::Skip(Returns::Unit) => (), [once = "24h", fingerprint = false, result_name = "pay", mode = "skip"];
+    true, Mode::Skip(Returns::ResultOfUnit) => Result<(), Failure>, [once = "24h", fingerprint = false, result_name = "pay", mode = "skip"];
+    true, Mode::Skip(Returns::ResultOfOption) => Result<Option<usize>, Failure>, [once = "24h", fingerprint = false, result_name = "pay", mode = "skip"];
 }
 
 pub(crate) async fn call_within(

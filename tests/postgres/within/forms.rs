@@ -47,7 +47,7 @@ impl Unit {
     }
 }
 
-#[distributed_lock(key = "<key>", once = "1h", result_name = "pay", within = unit.connection())]
+#[distributed_lock(key = "<key>", once = "1h", result_name = "pay", within = unit.connection(), ignore(unit))]
 async fn generic(unit: &mut Unit, key: impl Display + Send) -> Result<i64, Failure> {
     let key = key.to_string();
     Ok(unit.book(&key).await)
@@ -56,7 +56,7 @@ async fn generic(unit: &mut Unit, key: impl Display + Send) -> Result<i64, Failu
 /// As the extractor of axum-sqlx-tx, which a layer commits.
 struct Extracted<'a>(&'a mut PgConnection);
 
-#[distributed_lock(key = "<key>", once = "1h", result_name = "pay", within = extracted.0)]
+#[distributed_lock(key = "<key>", once = "1h", result_name = "pay", within = extracted.0, ignore(extracted))]
 async fn owns(extracted: Extracted<'_>, key: String) -> Result<i64, Failure> {
     Ok(book(extracted.0, &key).await.unwrap())
 }
@@ -83,7 +83,7 @@ impl Payments for Unit {
             .unwrap())
     }
 
-    #[distributed_lock(key = "<key>", once = "1h", result_name = "pay", within = extracted.0)]
+    #[distributed_lock(key = "<key>", once = "1h", result_name = "pay", within = extracted.0, ignore(extracted))]
     async fn pay_with(extracted: Extracted<'_>, key: &str) -> Result<i64, Failure> {
         Ok(book(extracted.0, key).await.unwrap())
     }
@@ -121,7 +121,7 @@ async fn methods_generics_traits_and_jobs_work() {
     assert_eq!(bank.count(&rows).await, 3);
 }
 
-#[distributed_lock(key = "<id>", with(id = key.unwrap()), when = key.is_some(), once = "1h", fingerprint = amount, within = tx)]
+#[distributed_lock(key = "<id>", with(id = key.unwrap()), when = key.is_some(), once = "1h", fingerprint = amount, ignore(key), within = tx)]
 async fn optional(tx: &mut PgConnection, key: Option<&str>, amount: u32) -> Result<i64, Failure> {
     Ok(book(tx, "optional").await.unwrap())
 }
@@ -150,7 +150,7 @@ async fn without_a_key_the_function_just_runs() {
     ));
 }
 
-#[distributed_lock(key = "<key>", once = "1h", within = tx)]
+#[distributed_lock(key = "<key>", once = "1h", within = tx, ignore(status))]
 async fn with_json(
     tx: &mut PgConnection,
     key: &str,
@@ -159,7 +159,7 @@ async fn with_json(
     Ok((status, Json(book(tx, key).await.unwrap())))
 }
 
-#[distributed_lock(key = "<key>", once = "1h", within = tx)]
+#[distributed_lock(key = "<key>", once = "1h", within = tx, ignore(status))]
 async fn opaque(
     tx: &mut PgConnection,
     key: &str,
@@ -168,7 +168,7 @@ async fn opaque(
     Ok((status, book(tx, key).await.unwrap().to_string()))
 }
 
-#[distributed_lock(key = "<key>", once = "1h", within = tx)]
+#[distributed_lock(key = "<key>", once = "1h", within = tx, ignore(status))]
 async fn bare(tx: &mut PgConnection, key: &str, status: StatusCode) -> impl IntoResponse + use<> {
     (status, book(tx, key).await.unwrap().to_string())
 }

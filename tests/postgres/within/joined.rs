@@ -25,12 +25,12 @@ async fn rejecting(tx: &Transaction<'_>, key: &str, work: Work<'_>) -> Result<()
     work.await
 }
 
-#[distributed_lock(key = "<key>", once = "24h", wait = "1ms", within = tx)]
+#[distributed_lock(key = "<key>", once = "24h", wait = "1ms", within = tx, ignore(work))]
 async fn impatient(tx: &Transaction<'_>, key: &str, work: Work<'_>) -> Result<(), Error> {
     work.await
 }
 
-#[distributed_lock(key = "<key>", once = "24h", within = tx)]
+#[distributed_lock(key = "<key>", once = "24h", within = tx, ignore(work))]
 async fn once(tx: &Transaction<'_>, key: &str, work: Work<'_>) -> Result<(), Error> {
     work.await
 }
@@ -204,7 +204,7 @@ async fn a_call_waits_for_its_turn_without_the_mutex_of_its_transaction() {
     async fn transfer(tx: &Shared, key: &str) -> Result<i32, Error> {
         add(tx).await
     }
-    #[distributed_lock(key = "<key>", once = "24h", within = tx.lock().await)]
+    #[distributed_lock(key = "<key>", once = "24h", within = tx.lock().await, ignore(tx))]
     async fn pay(tx: &Shared, key: &str) -> Result<i32, Error> {
         add(tx).await
     }

@@ -11,7 +11,7 @@ use tests_postgres::{ROLE, Tx};
 use super::{commit, is_waited_for, lock_error, pay, request, roll_back};
 use crate::bank::{Bank, Failure};
 
-#[distributed_lock(key = "<key>", once = "1h", wait = wait, within = tx, manager = locks)]
+#[distributed_lock(key = "<key>", once = "1h", wait = wait, within = tx, manager = locks, ignore(wait))]
 async fn waits(
     locks: &LockManager,
     tx: &mut Tx<'_>,

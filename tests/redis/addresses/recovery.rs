@@ -65,12 +65,12 @@ impl Bank {
     }
 }
 
-#[distributed_lock(key = "boleto:<id>", once = "24h", on_interrupted = "run", manager = locks)]
+#[distributed_lock(key = "boleto:<id>", once = "24h", on_interrupted = "run", manager = locks, ignore(bank))]
 async fn pay_or_repeat(locks: &LockManager, bank: &Bank, id: u64) -> Result<String, LockError> {
     Ok(bank.charge(id).await)
 }
 
-#[distributed_lock(key = "boleto:<id>", once = "24h", on_interrupted = "refuse", manager = locks, allow(effect_in_helper))]
+#[distributed_lock(key = "boleto:<id>", once = "24h", on_interrupted = "refuse", manager = locks, allow(effect_in_helper), ignore(bank))]
 async fn pay_or_refuse(locks: &LockManager, bank: &Bank, id: u64) -> Result<String, LockError> {
     Ok(bank.charge(id).await)
 }

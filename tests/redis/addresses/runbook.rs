@@ -28,7 +28,7 @@ async fn debit(locks: &LockManager, bank: &Bank) -> Result<(), LockError> {
     Ok(())
 }
 
-#[distributed_lock(key = "invoice:<id>", once = "1h", on_interrupted = "run", manager = locks)]
+#[distributed_lock(key = "invoice:<id>", once = "1h", on_interrupted = "run", manager = locks, ignore(bank))]
 async fn pay(locks: &LockManager, bank: &Bank, id: u64) -> Result<(), LockError> {
     assert!(bank.paid.lock().unwrap().insert(id), "a second run");
     timing::pass(timing::short_body()).await;

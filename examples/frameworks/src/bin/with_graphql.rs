@@ -175,11 +175,12 @@ async fn add_member(team: &str, name: &str) -> Result<(), Failure> {
 }
 
 // Without the tenant and the user in this key, one caller would get another's stored result.
+// The key has both fields of `caller`, which the macro can't see, so `ignore` names it.
 #[distributed_lock(
     key = "invite:<caller.tenant>:<caller.user>:<name>",
     once = "24h",
     on_interrupted = "run",
-    fingerprint = false,
+    ignore(caller),
     wait = "5s",
     max_hold = "14s"
 )]

@@ -286,7 +286,7 @@ pub async fn once_needs_a_lock_of_its_own(scene: Scene) {
     scene.end(0).await;
 }
 
-#[distributed_lock(key = "boleto:<id>", once = "24h", on_interrupted = "run", fingerprint = "<amount>", manager = locks)]
+#[distributed_lock(key = "boleto:<id>", once = "24h", on_interrupted = "run", fingerprint = "<amount>", ignore(runs), manager = locks)]
 async fn attributed(
     locks: &LockManager,
     id: &str,
@@ -296,13 +296,13 @@ async fn attributed(
     Ok((amount, runs.fetch_add(1, Ordering::SeqCst) + 1))
 }
 
-#[distributed_lock(key = "boleto:<id>", once = "24h", on_interrupted = "run", mode = "skip", manager = locks)]
+#[distributed_lock(key = "boleto:<id>", once = "24h", on_interrupted = "run", mode = "skip", manager = locks, ignore(fails, runs))]
 async fn job(locks: &LockManager, id: &str, fails: bool, runs: &AtomicUsize) {
     runs.fetch_add(1, Ordering::SeqCst);
     assert!(!fails, "the job fails");
 }
 
-#[distributed_lock(key = "boleto:<id>", once = "24h", on_interrupted = "run", manager = locks)]
+#[distributed_lock(key = "boleto:<id>", once = "24h", on_interrupted = "run", manager = locks, ignore(runs))]
 async fn cancel(locks: &LockManager, id: &str, runs: &AtomicUsize) -> Result<(), LockError> {
     runs.fetch_add(1, Ordering::SeqCst);
     Ok(())

@@ -11,7 +11,8 @@ use crate::payments::PayError;
     key = "boleto:<id>",
     once = "7d",
     on_interrupted = "refuse",
-    wait = "8s"
+    wait = "8s",
+    ignore(bank)
 )]
 async fn charge_once(bank: &Bank, id: u64) -> Result<Receipt, PayError> {
     start_effect();

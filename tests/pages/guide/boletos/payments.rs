@@ -21,6 +21,7 @@ pub(crate) async fn pay(bank: &Bank, id: u64, cents: u64) -> Result<Receipt, Pay
     once = "7d",
     on_interrupted = "refuse",
     fingerprint = cents,
+    ignore(bank),
     wait = "8s",
     allow(effect_in_helper)
 )]

@@ -307,7 +307,7 @@ pub struct Unit<'tx, 'db> {
 ///
 /// # Errors
 /// When the lock isn't to be had.
-#[distributed_lock(key = "unit", once = "1h", within = unit.tx)]
+#[distributed_lock(key = "unit", once = "1h", within = unit.tx, ignore(unit))]
 pub async fn within_owned(unit: Unit<'_, '_>) -> Answer<usize> {
     unit.tx.0 = "";
     return book(unit.tx).await;

@@ -38,7 +38,7 @@ async fn shared(tx: &Open) -> Result<u8, LockError> {
     Ok(1)
 }
 
-#[distributed_lock(key = "a", once = "1h", within = unit.tx)] //~ moved value: `unit`
+#[distributed_lock(key = "a", once = "1h", within = unit.tx, ignore(unit))] //~ moved value: `unit`
 async fn consumes(mut unit: Unit) -> Result<u8, LockError> {
     drop(unit);
     Ok(1)
@@ -57,7 +57,7 @@ impl From<LockError> for Failure<'_> {
     }
 }
 
-#[distributed_lock(key = "a", once = "1h", within = unit.tx)] //~ `unit` is not declared as mutable
+#[distributed_lock(key = "a", once = "1h", within = unit.tx, ignore(unit))] //~ `unit` is not declared as mutable
 async fn not_mutable(unit: Unit) -> Result<u8, LockError> {
     Ok(1)
 }
@@ -90,7 +90,7 @@ async fn once_below_on_purpose() -> Result<(), LockError> {
     Ok(())
 }
 
-#[distributed_lock(key = "a", once = "1h", on_interrupted = "run")] //~ stored before the lower attribute's transaction commits
+#[distributed_lock(key = "a", once = "1h", on_interrupted = "run", ignore(tx))] //~ stored before the lower attribute's transaction commits
 #[distributed_lock(key = "b", within = tx)]
 async fn once_outside_the_transaction(tx: &mut Open) -> Result<(), LockError> {
     Ok(())
@@ -165,7 +165,7 @@ async fn effect_beside_a_transaction<D: Driver>(db: &Database<D>) -> Result<(), 
     Ok(())
 }
 
-#[distributed_lock(key = "a", once = "1h", on_interrupted = "run", allow(result_before_commit))]
+#[distributed_lock(key = "a", once = "1h", on_interrupted = "run", allow(result_before_commit), ignore(tx))]
 #[distributed_lock(key = "b", within = tx)]
 async fn once_outside_on_purpose(tx: &mut Open) -> Result<(), LockError> {
     Ok(())

@@ -29,7 +29,7 @@ async fn no_serialize(order: Order) -> Answer {
 
 const TEMPLATE: &str = "<id>";
 
-#[distributed_lock(key = "a", once = "1h", on_interrupted = "run", fingerprint = TEMPLATE)]
+#[distributed_lock(key = "a", once = "1h", on_interrupted = "run", fingerprint = TEMPLATE, ignore(id))]
 async fn constant_fingerprint(id: u64) -> Result<u64, lockruntime::LockError> {
     Ok(id)
 }

@@ -1,5 +1,5 @@
-//! Data that the key lacks needs a fingerprint.
-//! Mistakes: 3.
+//! Each argument is in the key, in the fingerprint or in `ignore`.
+//! Mistakes: 9.
 
 use lockruntime::{LockError, distributed_lock};
 
@@ -33,13 +33,47 @@ async fn for_any_user(user: &str, id: u64, cents: u64) -> Result<String, LockErr
     Ok(format!("{user} {id} {cents}"))
 }
 
-#[distributed_lock(key = "boleto:<id>", once = "24h", on_interrupted = "run", fingerprint = "<cents>", allow(shared_result))]
+#[distributed_lock(key = "boleto:<id>", once = "24h", on_interrupted = "run", fingerprint = "<cents>", ignore(user))]
 async fn shared(user: &str, id: u64, cents: u64) -> Result<String, LockError> {
     Ok(format!("{user} {id} {cents}"))
+}
+
+#[distributed_lock(key = "boleto:<id>", once = "24h", on_interrupted = "run", allow(shared_result))]
+async fn allowed(user: &str, id: u64) -> Result<String, LockError> {
+    Ok(format!("{user} {id}"))
+}
+
+#[distributed_lock(key = "boleto:<id>", once = "24h", on_interrupted = "run", ignore(bnak))]
+async fn misspelled(bank: &str, id: u64) -> Result<String, LockError> {
+    Ok(format!("{bank} {id}"))
+}
+
+#[distributed_lock(key = "boleto:<id>", once = "24h", on_interrupted = "run", ignore(order.id))]
+async fn ignored_field(order: &Order, id: u64) -> Result<u64, LockError> {
+    Ok(order.id + id)
+}
+
+#[distributed_lock(key = "boleto:<id>", ignore(bank))]
+async fn without_once(bank: &str, id: u64) -> Result<String, LockError> {
+    Ok(format!("{bank} {id}"))
+}
+
+#[distributed_lock(key = "boleto:<id>", once = "3650d", on_interrupted = "run")]
+async fn for_ten_years(id: u64) -> Result<u64, LockError> {
+    Ok(id)
+}
+
+impl Order {
+    #[distributed_lock(key = "order:<self.id>", once = "forever", on_interrupted = "run")]
+    async fn pay(self) -> Result<u64, LockError> {
+        Ok(self.cents)
+    }
 }
 
 fn main() {
     drop((for_any_user("a", 1, 2), shared("a", 1, 2)));
     let order = || Order { id: 1, cents: 2 };
     drop((values("a", 1, None), field(&order()), as_advised("a".into(), order()), on_purpose(1, "a")));
+    drop((allowed("a", 1), misspelled("a", 1), ignored_field(&order(), 1), without_once("a", 1)));
+    drop((for_ten_years(1), order().pay()));
 }

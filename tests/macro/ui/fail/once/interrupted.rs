@@ -1,5 +1,5 @@
 //! `once` says what follows an interrupted attempt, and `"refuse"` starts an effect.
-//! Mistakes: 3.
+//! Mistakes: 4.
 
 use lockruntime::{LockError, distributed_lock};
 
@@ -28,6 +28,14 @@ async fn unknown_check(id: u64) -> Result<u64, LockError> {
     Ok(id)
 }
 
+#[distributed_lock(key = "boleto:<id>", once = "24h", on_interrupted = "refuse")]
+async fn spawned(id: u64) -> Result<u64, LockError> {
+    let task = async { lockruntime::start_effect(); };
+    tokio::spawn(Box::pin(task));
+    Ok(id)
+}
+
 fn main() {
+    drop(spawned(1));
     drop((unstated(1), without_effect(1), with_helper(1), unknown_check(1)));
 }

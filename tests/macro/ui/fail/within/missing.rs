@@ -11,7 +11,7 @@ mod client {
 /// A payment, and no transaction of a database.
 struct Transaction(u8);
 
-#[distributed_lock(key = "a", once = "1h", on_interrupted = "run")]
+#[distributed_lock(key = "a", once = "1h", on_interrupted = "run", ignore(open))]
 async fn pay(open: &mut client::Transaction<'_>) -> Result<u8, LockError> {
     Ok(*open.0)
 }

@@ -12,6 +12,7 @@ use crate::payments::PayError;
     once = "7d",
     on_interrupted = "refuse",
     fingerprint = cents,
+    ignore(bank),
     wait = "8s"
 )]
 pub(super) async fn charge_once(bank: &Bank, id: u64, cents: u64) -> Result<Receipt, PayError> {
@@ -32,6 +33,7 @@ pub(super) async fn charge_once(bank: &Bank, id: u64, cents: u64) -> Result<Rece
     once = "7d",
     on_interrupted = "refuse",
     fingerprint = cents,
+    ignore(bank),
     wait = "8s",
     result_name = "charge_once"
 )]
@@ -47,6 +49,7 @@ async fn charge_slip(bank: &Bank, id: u64, cents: u64) -> Result<Receipt, PayErr
     once = "7d",
     on_interrupted = "refuse",
     fingerprint = cents,
+    ignore(bank),
     wait = "8s",
     result_name = "charge_once",
     allow(effect_in_helper)
