@@ -93,9 +93,10 @@ fn a_mistake_names_its_line_and_cause_and_nothing_is_written() {
         (b"1e+21,1,", "spreadsheet has rounded"),
         (b"2,2.37909E+46,", "spreadsheet has rounded"),
         (b"42.0,1,", "for a float"),
-        (b"#N/A,1,", "unlike the ids"),
+        (b"#N/A,1,", "has no id"),
+        (b"Total,1,", "Total among numbers"),
         (b"'002,1,", "marks text"),
-        (b" ,1,", "the column id is empty"),
+        (b" ,1,", "the column id has no id"),
         (b"Jo\xe3o,1,", "UTF-8"),
         (b"1,424242,", "another value on line 2"),
         (b"2,,", "the value is empty"),
@@ -149,7 +150,7 @@ fn a_file_without_a_clear_table_is_refused() {
             b"id\n12345678901234500\n12345678901234600\n",
             "line 2: all long ids",
         ),
-        (b"id\nNULL\n", "line 2: the column id has NULL"),
+        (b"id\nNULL\n", "line 2: the column id has no id"),
         (
             b"id\n1\n2\x00\r\x00\n\x00",
             "line 3: this row has a NUL byte",
@@ -225,31 +226,68 @@ fn a_title_that_is_emptier_than_the_header_is_skipped() {
 }
 
 #[test]
-fn an_id_must_look_like_those_of_the_first_keys() {
+fn a_column_of_numbers_refuses_other_text_in_any_row() {
     let server = RedisServer::start();
-    for (first, like, unlike) in [
-        (
-            "4?",
-            "7 1234567",
-            "46id '+5500123 Total None #N/D 4-6 46.00",
-        ),
-        ("ord-?", "ord-1000 inv-7", "ord-46id total 46 ord- ORD-7"),
-        ("a?f09c?e", "12345678 abcdefab", "none A1F09C1E"),
-        ("ana?", "bo7", "total"),
+    for id in ["46id", "Total", "total 7", "4-6", "46.00"] {
+        for numbers in [if id == "Total" { 1 } else { 2 }, 300] {
+            for place in [0, numbers] {
+                let mut ids: Vec<_> = (1..=numbers).map(|it: usize| it.to_string()).collect();
+                ids.insert(place, id.to_owned());
+                let output = record(
+                    &server.url(),
+                    "<id>",
+                    format!("id\n{}", ids.join("\n")),
+                    &[],
+                );
+                let cause = format!("line {}: the column id has {id} among numbers", place + 2);
+                assert_eq!(output.code, USAGE_ERROR, "{output:?}");
+                assert!(output.complaints.contains(&cause), "{output:?}");
+            }
+        }
+    }
+}
+
+#[test]
+fn ids_that_are_not_numbers_may_have_any_form() {
+    let server = RedisServer::start();
+    for ids in [
+        "ana@a.br bo@a.br cy@a.br di@a.br ed@a.br Jo.Lee+7@x-y.io o'neil@b.ie 42@qq.com",
+        "K7Q2M 9XB4T A1B2C 7GH2K Z9Y8X ABCDE 12345 0A0A0",
+        "V1StGXR8Z5jdHi6BmyT4a 3kTMd9xQ Uakgb_J5m9g-0JDMbcJqL -bc_ _9 zzzzzz",
+        "1 2 3 4 5 -1001 -1002",
     ] {
-        let ids = (1..=5).map(|number| first.replace('?', &number.to_string()));
-        let start = format!("id\n{}\n", ids.collect::<Vec<_>>().join("\n"));
-        let output = record(
-            &server.url(),
-            "<id>",
-            format!("{start}{}", like.replace(' ', "\n")),
-            &[],
-        );
-        assert_eq!(output.code, SUCCESS, "{like}: {output:?}");
-        for id in unlike.split(' ') {
-            let output = record(&server.url(), "<id>", format!("{start}{id}\n"), &[]);
-            assert_eq!(output.code, USAGE_ERROR, "{id}: {output:?}");
-            assert!(output.complaints.contains("line 7: "), "{output:?}");
+        let file = format!("id\n{}\n", ids.replace(' ', "\n"));
+        let output = record(&server.url(), "<id>", file, &["--json"]);
+        assert_eq!(output.code, SUCCESS, "{output:?}");
+        let count = ids.split(' ').count();
+        assert_eq!(output.json()["source"]["distinctKeys"], count);
+    }
+}
+
+#[test]
+fn no_column_takes_a_damaged_id_and_no_advice_starts_with_dropping_its_row() {
+    let server = RedisServer::start();
+    for first in ["41", "ana@a.br"] {
+        for row in [
+            "'007,5",
+            "a\u{1}b,5",
+            ",5",
+            "NULL,5",
+            "\\N,5",
+            "42,5,6",
+            "cents,id",
+        ] {
+            let output = record(
+                &server.url(),
+                "<id>",
+                format!("id,cents\n{first},5\n{row}\n"),
+                &[],
+            );
+            assert_eq!(output.code, USAGE_ERROR, "{row}: {output:?}");
+            let message = output.complaints.to_lowercase();
+            for advice in ["delete the", "delete this", "delete lines"] {
+                assert!(!message.contains(advice), "{message}");
+            }
         }
     }
 }

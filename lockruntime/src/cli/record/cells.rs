@@ -12,6 +12,11 @@ pub(super) const SPACE_BEFORE_QUOTE: &str = "has a space before its opening quot
     quotes a part of the cell; remove the spaces after the separators";
 pub(super) const OTHER_ENCODING: &str =
     "is in another encoding than UTF-8; export the whole file again in that one";
+pub(super) const KEEP_PAYMENTS: &str =
+    "Only leave out a row that is no payment, such as a total, because its retry would pay again";
+
+/// What exports write for a missing value.
+const MISSING: [&str; 7] = ["", "NULL", "\\N", "NaN", "None", "#N/A", "#N/D"];
 
 /// A cell that is used.
 pub(super) struct Cell<'a> {
@@ -58,8 +63,8 @@ pub(super) fn has_space_before_quote(cell: &str) -> bool {
 /// Reads the value of a placeholder.
 pub(super) fn read_id<'a>(cell: &Cell<'a>) -> Result<&'a str, String> {
     let id = unwrap(check_encoding(cell.text)?);
-    if trim(id).is_empty() {
-        return Err("is empty; fill it in, or delete the row".to_owned());
+    if MISSING.contains(&trim(id)) {
+        return Err(format!("has no id; fill it in. {KEEP_PAYMENTS}"));
     }
     if cell.text.contains(char::is_control) {
         return Err(
@@ -135,7 +140,7 @@ fn check_encoding(cell: &str) -> Result<&str, String> {
     Ok(cell)
 }
 
-fn is_digits(text: &str) -> bool {
+pub(super) fn is_digits(text: &str) -> bool {
     !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit())
 }
 

@@ -4,8 +4,8 @@
 //! wrong key would leave its payment unprotected while the command reports success.
 
 mod cells;
+mod column;
 mod file;
-mod forms;
 mod table;
 mod template;
 
@@ -22,7 +22,7 @@ use crate::key::LockKey;
 use crate::manager::LockManager;
 use crate::os::clock;
 use crate::stored::{OnceCall, OnceOptions};
-use forms::Forms;
+use column::Column;
 use table::Table;
 use template::Template;
 
@@ -86,7 +86,7 @@ fn read_rows(
     key_limit: usize,
 ) -> Result<Rows, String> {
     let mut columns: Vec<_> = template.columns().collect();
-    let mut forms: Vec<_> = columns.iter().map(|column| Forms::new(column)).collect();
+    let mut seen: Vec<_> = columns.iter().map(|_| Column::default()).collect();
     columns.extend(arguments.value.as_deref().map(str::trim));
     let table = Table::find(text, &columns)?;
     let mut rows = Rows {
@@ -95,11 +95,11 @@ fn read_rows(
     };
     let mut places = HashMap::new();
     let title_rows = table.for_each_row(|offset, cells| {
-        let (ids, value) = cells.split_at(forms.len());
+        let (ids, value) = cells.split_at(seen.len());
         let mut values = Vec::new();
-        for ((cell, column), forms) in ids.iter().zip(&columns).zip(&mut forms) {
+        for ((cell, column), seen) in ids.iter().zip(&columns).zip(&mut seen) {
             let id = cells::read_id(cell).map_err(|why| format!("the column {column} {why}"))?;
-            forms.add(id, offset, rows.distinct.len() < SHOWN_KEYS)?;
+            seen.add(id, offset);
             if rows.warning.is_none() && cells::may_be_reformatted(id) {
                 rows.warning = Some(format!(
                     "line {} has the id {id}, which a spreadsheet may have rounded or \
@@ -132,8 +132,10 @@ fn read_rows(
         Ok(())
     })?;
     rows.title_rows = title_rows;
-    if let Some((offset, why)) = forms.iter().find_map(Forms::find_doubt) {
-        return Err(format!("line {}: {why}", table.line_at(offset)));
+    for (seen, column) in seen.iter().zip(&columns) {
+        if let Some((offset, why)) = seen.find_doubt(column) {
+            return Err(format!("line {}: {why}", table.line_at(offset)));
+        }
     }
     if rows.distinct.is_empty() {
         return Err(format!(

@@ -140,9 +140,9 @@ impl<'a> Table<'a> {
             return Ok(true);
         }
         Err(format!(
-            "this looks like a second header, whose columns differ from those on line {}. Delete \
-             the line that isn't the header, or record each file on its own. If this is data, \
-             rename the column and its placeholder",
+            "this looks like a second header, whose columns differ from those on line {}. If \
+             files were joined, record each on its own. If this is a payment, rename the column \
+             and its placeholder. If the earlier line is a title, delete that",
             self.header_line()
         ))
     }
@@ -166,10 +166,10 @@ impl<'a> Table<'a> {
             };
             return Err(format!(
                 "{other} on line {} and this row differ in their number of cells ({expected} and \
-                 {}). Put a cell that contains the separator in double quotes, and delete lines \
-                 that aren't rows",
+                 {}). Put a cell that contains the separator in double quotes. {}",
                 self.header_line(),
-                row.len()
+                row.len(),
+                cells::KEEP_PAYMENTS
             ));
         }
         // A header with one column doesn't show the separator, so a row may only quote one.
