@@ -24,7 +24,7 @@ async fn marked_keys_are_listed_as_a_table_and_as_json() {
         .collect();
     assert_eq!(
         starts,
-        ["KEY", "$'boleto:1\\xe2\\x80\\xae'", "boleto:2", "2"]
+        ["KEY", "$'boleto:1\\xe2\\x80\\xae'", "boleto:2", "an", "2"]
     );
     assert!(output.out.contains(" resolve KEY "), "{output:?}");
 
@@ -46,6 +46,7 @@ async fn an_empty_list_names_its_environment_and_those_that_have_marks() {
     let output = lockctl(&server.url(), &["--env", "typo", "ls", "--interrupted"]);
     assert_eq!(output.code, SUCCESS);
     assert!(output.out.contains("and env typo\n"), "{output:?}");
+    assert!(output.out.contains("still has its lease"), "{output:?}");
     let advice = format!("--env {ENVIRONMENT} ls '*' --interrupted\n");
     assert!(output.out.ends_with(&advice), "{output:?}");
 }

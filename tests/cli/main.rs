@@ -22,6 +22,7 @@ mod replacing;
 mod resolving;
 mod servers;
 mod topologies;
+mod truthful;
 
 use std::time::Duration;
 

@@ -73,7 +73,10 @@ async fn a_key_is_taken_as_the_list_prints_it() {
         interrupt(locks, key).await;
         let listed = lockctl(&server.url(), &["ls", "--interrupted"]).out;
         let (printed, _) = listed.lines().nth(1).unwrap().split_once("  ").unwrap();
-        let output = lockctl(&server.url(), &["resolve", printed, "--done", "[1]"]);
+        let mut shell = std::process::Command::new("bash");
+        let pasted = shell.args(["-c", &format!("printf %s {printed}")]).output();
+        let pasted = String::from_utf8(pasted.unwrap().stdout).unwrap();
+        let output = lockctl(&server.url(), &["resolve", &pasted, "--done", "[1]"]);
         assert_eq!(output.code, SUCCESS, "{output:?}");
         assert_eq!(retry(locks, key).await.unwrap(), [1]);
     }

@@ -26,8 +26,8 @@ use tokio::time::{sleep, timeout};
 use tower_service::Service;
 
 const SCAN: Duration = Duration::from_secs(2);
-/// A tenth of this time is enough for 50 scans.
-const OPEN: Duration = Duration::from_secs(1_000);
+/// With a pause of 5 s after each scan, this time is enough for 100 scans.
+const OPEN: Duration = Duration::from_secs(700);
 const SECOND: Duration = Duration::from_secs(1);
 
 /// A backend that only has lists, and counts them.
@@ -36,8 +36,6 @@ struct Slow {
     lists: AtomicU32,
     lists_of_marks: AtomicU32,
     is_fast: AtomicBool,
-    /// Lists fail once they have taken their time.
-    fails: AtomicBool,
     /// Every request times out.
     is_down: AtomicBool,
 }
@@ -47,7 +45,7 @@ impl Slow {
         count.fetch_add(1, Ordering::Relaxed);
         let is_down = self.is_down.load(Ordering::Relaxed);
         let is_slow = is_down || !self.is_fast.load(Ordering::Relaxed);
-        reply(is_slow, is_down || self.fails.load(Ordering::Relaxed))
+        reply(is_slow, is_down)
     }
 }
 
@@ -104,8 +102,7 @@ impl Backend for Slow {
     }
 
     fn snapshot(&self, _: &str) -> BoxFuture<Result<Snapshot, BackendError>> {
-        let is_down = self.is_down.load(Ordering::Relaxed);
-        reply(is_down, is_down)
+        Box::pin(pending())
     }
 }
 
@@ -133,7 +130,8 @@ impl Site {
             .clone()
             .call(request.body(Body::empty()).unwrap());
         let body = axum::body::to_bytes(response.await.unwrap().into_body(), usize::MAX);
-        serde_json::from_slice(&body.await.unwrap()).unwrap()
+        // An error is plain text.
+        serde_json::from_slice(&body.await.unwrap()).unwrap_or_default()
     }
 
     /// Asks once a second, as an open page does, until `time` is over.
@@ -165,32 +163,28 @@ impl Site {
 }
 
 #[tokio::test(start_paused = true)]
-async fn open_pages_share_scans_that_take_a_tenth_of_the_time() {
+async fn open_pages_share_scans_and_pause_for_five_seconds_at_most() {
     let site = Site::new();
     let tabs = (0..20).map(async |tab| {
         sleep(Duration::from_millis(130) * tab).await;
         site.open("/locks", OPEN - SCAN * 2).await
     });
     join_all(tabs).await;
-    assert!((48..=50).contains(&site.scans().0), "{:?}", site.scans());
+    assert!((85..=100).contains(&site.scans().0), "{:?}", site.scans());
 }
 
 #[tokio::test(start_paused = true)]
-async fn scans_that_always_fail_at_their_end_take_a_tenth_of_the_time_too() {
-    let site = Site::new();
-    site.backend.fails.store(true, Ordering::Relaxed);
-    site.open("/locks", OPEN).await;
-    assert!((45..=51).contains(&site.scans().0), "{:?}", site.scans());
-}
-
-#[tokio::test(start_paused = true)]
-async fn one_slow_scan_causes_no_pause() {
+async fn several_slow_scans_in_a_row_cause_no_pause() {
     let site = Site::new();
     site.backend.is_fast.store(true, Ordering::Relaxed);
     site.open("/locks", SECOND * 5).await;
     sleep(SECOND).await;
     site.backend.is_fast.store(false, Ordering::Relaxed);
-    assert!(!site.is_live().await);
+    let before = site.scans().0;
+    while site.scans().0 < before + 3 {
+        sleep(SECOND).await;
+        assert!(!site.is_live().await);
+    }
     site.backend.is_fast.store(true, Ordering::Relaxed);
     site.open("/locks", SCAN + SECOND).await;
     assert!(site.is_live().await);
@@ -202,10 +196,11 @@ async fn the_timeouts_of_an_outage_cause_no_pause() {
     site.backend.is_fast.store(true, Ordering::Relaxed);
     site.open("/locks", SECOND * 5).await;
     site.backend.is_down.store(true, Ordering::Relaxed);
-    site.open("/locks", SECOND * 12).await;
+    site.open("/locks", SECOND * 60).await;
+    assert!(site.scans().0 >= 20, "{:?}", site.scans());
     let update = site.get("/locks").await;
     assert_eq!(update["error"], "no reply");
-    assert!(update["ageMs"].as_u64() >= Some(12_000), "{update}");
+    assert!(update["ageMs"].as_u64() >= Some(60_000), "{update}");
     site.backend.is_down.store(false, Ordering::Relaxed);
     site.open("/locks", SCAN + SECOND).await;
     assert!(site.is_live().await);
@@ -217,22 +212,37 @@ async fn a_scan_counts_even_if_its_page_is_closed() {
     for _ in 0..OPEN.as_secs() * 4 {
         site.open("/locks", SECOND / 4).await;
     }
-    assert!((45..=51).contains(&site.scans().0), "{:?}", site.scans());
+    assert!((85..=101).contains(&site.scans().0), "{:?}", site.scans());
 }
 
 #[tokio::test(start_paused = true)]
-async fn lists_of_marks_count_towards_the_same_tenth() {
+async fn lists_of_marks_have_pauses_too() {
     let site = Site::new();
-    tokio::join!(site.open("/locks", OPEN), site.open("/interrupted", OPEN));
-    let (locks, marks) = site.scans();
-    assert!(locks + marks <= 52, "{locks} and {marks}");
-    assert!(locks >= 10 && marks >= 10, "{locks} and {marks}");
+    site.open("/interrupted", OPEN).await;
+    assert!((85..=101).contains(&site.scans().1), "{:?}", site.scans());
+}
+
+#[tokio::test(start_paused = true)]
+async fn clicks_during_an_outage_cause_no_pause() {
+    let site = Site::new();
+    site.backend.is_fast.store(true, Ordering::Relaxed);
+    site.backend.is_down.store(true, Ordering::Relaxed);
+    let outage = SECOND * 12;
+    tokio::join!(
+        site.open("/locks", outage),
+        site.open("/interrupted", outage)
+    );
+    site.backend.is_down.store(false, Ordering::Relaxed);
+    site.open("/locks", SCAN + SECOND).await;
+    assert!(site.is_live().await);
+    let marks = timeout(SECOND, site.get("/interrupted")).await.unwrap();
+    assert_eq!(marks["keys"], serde_json::json!([]));
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_click_does_not_wait_for_the_pause_of_an_open_page() {
     let site = Site::new();
-    site.open("/locks", SCAN * 4).await;
+    site.open("/locks", SCAN * 2).await;
     site.open("/interrupted", SCAN).await;
-    assert_eq!(site.scans(), (2, 1));
+    assert_eq!(site.scans(), (1, 1));
 }

@@ -7,9 +7,11 @@ use super::render::{self, Cell, cell, table};
 use super::replace::is_layer_key;
 use super::{NO_REPLY, Outcome, SUCCESS, Screen, advice};
 use crate::backend::InterruptedKey;
-use crate::key::is_deceptive;
 use crate::manager::LockManager;
 use crate::report::{self, time};
+
+const LEFT_OUT: &str =
+    "an attempt that still has its lease isn't listed, even if its process has died";
 
 /// `lockctl ls --interrupted`.
 pub(super) async fn list(locks: &LockManager, pattern: &str, screen: &mut Screen<'_>) -> Outcome {
@@ -58,6 +60,7 @@ fn write_keys(keys: &[InterruptedKey], screen: &mut Screen<'_>) -> io::Result<()
             "a key of the Idempotency-Key layer (idempotency:HASH:HASH) takes --done without JSON"
         )?;
     }
+    writeln!(screen.out, "{LEFT_OUT}")?;
     writeln!(
         screen.out,
         "{} interrupted; each attempt started at its expiry less the TTL of `once`, unless \
@@ -70,14 +73,8 @@ fn write_keys(keys: &[InterruptedKey], screen: &mut Screen<'_>) -> io::Result<()
 }
 
 fn row(entry: &InterruptedKey, screen: &Screen<'_>) -> Vec<Cell> {
-    // People paste the key into `resolve`, so it is quoted if a table can't show it exactly.
-    let key = if entry.key.contains(is_deceptive) || entry.key.trim() != entry.key {
-        advice::word(&entry.key)
-    } else {
-        entry.key.clone()
-    };
     vec![
-        cell(key),
+        cell(report::label(&entry.key)),
         cell(time(entry.remaining)),
         cell(report::expiry(entry.ends)),
         cell(screen.advice.not_done(entry)),
@@ -93,7 +90,7 @@ async fn write_nothing_found(
     let (app, environment) = locks.system();
     writeln!(
         screen.out,
-        "no interrupted attempts were found under app {app} and env {environment}"
+        "no interrupted attempts were found under app {app} and env {environment}\n{LEFT_OUT}"
     )?;
     write_marks_elsewhere(locks, pattern, screen).await
 }

@@ -14,7 +14,7 @@ use super::{NO_REPLY, Outcome, SUCCESS, Screen, Stop, advice, transaction_table}
 use crate::backend::{Held, Inventory, Listed, Listing, LockState, RECORD_VERSION, RenewalState};
 use crate::manager::LockManager;
 use crate::os::clock;
-use crate::report::{self, time};
+use crate::report::{self, Holders, LockList, label, time};
 
 const HEAD: [&str; 9] = [
     "KEY",
@@ -31,7 +31,7 @@ const HEAD: [&str; 9] = [
 /// What one update shows.
 #[derive(Default)]
 struct Overview {
-    inventory: Inventory,
+    list: LockList,
     /// `None` without `--database`.
     transactions: Option<Vec<Transaction>>,
     table_lock: Option<TableLock>,
@@ -51,7 +51,7 @@ impl Overview {
             .is_some_and(|lock| lock.blocks_reads)
         {
             let gap = "the keys of transactions can't be read while lockruntime.commits is blocked";
-            self.inventory.gaps.push(gap.to_owned());
+            self.list.inventory.gaps.push(gap.to_owned());
         } else {
             self.transactions = Some(transactions::listed(database, listing).await?);
         }
@@ -66,15 +66,14 @@ async fn overview(
 ) -> Result<Overview, String> {
     let mut overview = Overview::default();
     if locks.has_storage() {
-        overview.inventory = locks
-            .list(pattern)
+        overview.list = LockList::read(locks, pattern)
             .await
             .map_err(|error| report::explain(&error))?;
     }
     if let Some(database) = database {
         let listing = Listing::new(locks.prefix(), pattern);
         match overview.read_database(database, &listing).await {
-            Err(gap) if locks.has_storage() => overview.inventory.gaps.push(gap),
+            Err(gap) if locks.has_storage() => overview.list.inventory.gaps.push(gap),
             outcome => outcome?,
         }
     }
@@ -97,7 +96,7 @@ pub(super) async fn list(
     }
     write(&overview, false, screen)?;
     let Overview {
-        inventory,
+        list: LockList { inventory, .. },
         transactions,
         ..
     } = overview;
@@ -241,7 +240,7 @@ fn frame(text: &str, height: usize) -> String {
 fn write(overview: &Overview, redraws: bool, screen: &mut Screen<'_>) -> io::Result<()> {
     let transactions = overview.transactions.as_deref().unwrap_or_default();
     if screen.json {
-        let mut value = report::list(&overview.inventory);
+        let mut value = report::list(&overview.list);
         if let (Some(fields), Some(_)) = (value.as_object_mut(), &overview.transactions) {
             let all = transactions.iter().map(Transaction::json);
             fields.insert("transactions".to_owned(), all.collect());
@@ -255,7 +254,7 @@ fn write(overview: &Overview, redraws: bool, screen: &mut Screen<'_>) -> io::Res
         transaction_table::explain_hidden(transactions, screen.complaints)?;
         return writeln!(screen.out, "{}", render::json(&value));
     }
-    let Inventory { locks, gaps } = &overview.inventory;
+    let Inventory { locks, gaps } = &overview.list.inventory;
     write_gaps(gaps, screen)?;
     if let Some(lock) = &overview.table_lock {
         transaction_table::write_table_lock(lock, screen.out)?;
@@ -263,7 +262,7 @@ fn write(overview: &Overview, redraws: bool, screen: &mut Screen<'_>) -> io::Res
         return writeln!(screen.out, "no locks are held, and no calls are waiting");
     }
     if !locks.is_empty() {
-        write_locks(locks, redraws, screen)?;
+        write_locks(&overview.list, redraws, screen)?;
     }
     if transactions.is_empty() {
         return Ok(());
@@ -291,8 +290,10 @@ pub(super) fn write_gaps(gaps: &[String], screen: &mut Screen<'_>) -> io::Result
     Ok(())
 }
 
-fn write_locks(locks: &[Listed], redraws: bool, screen: &mut Screen<'_>) -> io::Result<()> {
-    let mut rows: Vec<_> = locks.iter().map(row).collect();
+fn write_locks(list: &LockList, redraws: bool, screen: &mut Screen<'_>) -> io::Result<()> {
+    let locks = &list.inventory.locks;
+    let to_row = |lock: &Listed| row(lock, list.shared.get(&lock.key));
+    let mut rows: Vec<_> = locks.iter().map(to_row).collect();
     if redraws {
         // a long name would make the table too wide
         for row in &mut rows {
@@ -309,24 +310,26 @@ fn write_locks(locks: &[Listed], redraws: bool, screen: &mut Screen<'_>) -> io::
     writeln!(screen.out, "{} held, {waiting} waiting", held.count())
 }
 
-fn row(lock: &Listed) -> Vec<Cell> {
+fn row(lock: &Listed, shared: Option<&Holders>) -> Vec<Cell> {
+    let key = cell(label(&lock.key));
     let waiting = match lock.waiting {
         0 => toned("-", Tone::Faint),
         waiting => toned(waiting.to_string(), Tone::Warning),
     };
     match &lock.state {
-        LockState::Held(held) => held_row(&lock.key, held, waiting),
+        LockState::Held(held) if held.is_of_several() => shared_row(key, held, shared, waiting),
+        LockState::Held(held) => held_row(key, held, waiting),
         LockState::Free => {
             let note = toned(
                 "free; the first waiter gets it at its next heartbeat",
                 Tone::Warning,
             );
-            vec![cell(&lock.key), cell("-"), cell("-"), waiting, note]
+            vec![key, cell("-"), cell("-"), waiting, note]
         }
         LockState::Broken { what, left } => {
             let left = left.map_or_else(|| "forever".to_owned(), time);
             vec![
-                cell(&lock.key),
+                key,
                 cell("?"),
                 cell(left),
                 waiting,
@@ -336,18 +339,29 @@ fn row(lock: &Listed) -> Vec<Cell> {
     }
 }
 
-fn held_row(key: &str, held: &Held, waiting: Cell) -> Vec<Cell> {
+fn shared_row(key: Cell, held: &Held, holders: Option<&Holders>, waiting: Cell) -> Vec<Cell> {
+    let age = match holders {
+        Some(holders) if holders.is_complete() => time(holders.oldest.age),
+        _ => format!(
+            "at least {}",
+            time(holders.map_or(held.age, |it| it.oldest.age))
+        ),
+    };
+    let left = match holders.map_or(0, |holders| holders.overdue) {
+        0 => cell(time(held.left)),
+        overdue => toned(format!("{}, {overdue} overdue", time(held.left)), Tone::Bad),
+    };
+    let note = format!("several holders ({}); see lockctl show", held.sharing);
+    vec![key, cell(age), left, waiting, cell(note)]
+}
+
+fn held_row(key: Cell, held: &Held, waiting: Cell) -> Vec<Cell> {
     let left = match held.renewal_state() {
         RenewalState::Overdue { .. } => toned(format!("{}, overdue", time(held.left)), Tone::Bad),
         RenewalState::Renewed | RenewalState::Unknown => cell(time(held.left)),
     };
-    let mut row = vec![cell(key), cell(time(held.age)), left, waiting];
+    let mut row = vec![key, cell(time(held.age)), left, waiting];
     match &held.holder {
-        _ if held.is_of_several() => {
-            let note = format!("several holders ({}); see lockctl show", held.sharing);
-            row.push(cell(note));
-            return row;
-        }
         Some(holder) => row.extend(caller(holder)),
         None => row.extend([cell("?"), cell("?"), cell("?")]),
     }

@@ -1,11 +1,11 @@
 //! `release`: takes a lock from the given owner, and from nobody else. `forget`: deletes a stored result.
 
 use super::database::Connection;
-use super::render::{self, clean};
+use super::render;
 use super::{NOT_HELD, Outcome, SUCCESS, Screen, Stop, USAGE_ERROR, advice};
 use crate::backend::Released;
 use crate::manager::LockManager;
-use crate::report::time;
+use crate::report::{label, time};
 use crate::stored;
 use crate::token::OwnerToken;
 
@@ -35,7 +35,7 @@ pub(super) async fn release(
         writeln!(
             screen.complaints,
             "lockctl: this owner no longer holds {}, so nothing was released",
-            clean(key)
+            label(key)
         )?;
         return Ok(NOT_HELD);
     };
@@ -45,7 +45,7 @@ pub(super) async fn release(
             "the lock is free, or goes to the first waiter immediately"
         }
     };
-    writeln!(screen.out, "released {}: {now}", clean(key))?;
+    writeln!(screen.out, "released {}: {now}", label(key))?;
     let third = held.lease.unwrap_or(held.left) / 3;
     writeln!(
         screen.out,
@@ -96,7 +96,7 @@ pub(super) async fn forget(
             screen.out,
             "forgot the {} of {}: the next call will run the function",
             if is_claim { "claim" } else { "result" },
-            clean(key)
+            label(key)
         )?;
     } else if !is_only_marked {
         let (app, environment) = locks.system();
@@ -104,7 +104,7 @@ pub(super) async fn forget(
             screen.complaints,
             "lockctl: {} has no stored result, and no mark of an interrupted attempt, under app \
              {app} and env {environment}",
-            clean(key)
+            label(key)
         )?;
     }
     if is_only_marked {
@@ -113,7 +113,7 @@ pub(super) async fn forget(
             "lockctl: {} has no result, but the mark of an interrupted attempt, so nothing was \
              changed. That attempt may have done its work, so find out, and record the answer with \
              `resolve`. This prints the commands: {}",
-            clean(key),
+            label(key),
             screen
                 .advice
                 .command("show", key, &advice::database(database))

@@ -14,6 +14,7 @@ use super::{NO_REPLY, NOT_HELD, Outcome, SUCCESS, Screen, Stop, USAGE_ERROR};
 use crate::backend::{Replaced, Replacement};
 use crate::key::escape_deceptive;
 use crate::manager::LockManager;
+use crate::report::label;
 use crate::stored::StoredValue;
 
 /// `lockctl resolve --replace`.
@@ -104,7 +105,7 @@ fn report(locks: &LockManager, key: &str, replaced: &Replaced, screen: &mut Scre
     if let Some(obstacle) = obstacle {
         let show = screen.advice.command("show", key, "");
         return Err(refuse(
-            &format!("{key} {obstacle}. To see its state: {show}"),
+            &format!("{} {obstacle}. To see its state: {show}", label(key)),
             NOT_HELD,
         ));
     }
@@ -112,7 +113,7 @@ fn report(locks: &LockManager, key: &str, replaced: &Replaced, screen: &mut Scre
         writeln!(
             screen.out,
             "replaced the value of {}: retries get the new one for the rest of its TTL",
-            clean(key)
+            label(key)
         )?;
     }
     // A copy has the same bytes as any other result, so it can't be refused.

@@ -5,13 +5,14 @@ use std::time::{Duration, SystemTime};
 use serde_json::json;
 
 use super::args::Answer;
-use super::render::{self, clean};
+use super::render;
 use super::{NOT_HELD, Outcome, SUCCESS, Screen, Stop, USAGE_ERROR, advice};
 use crate::error::LockError;
 use crate::key::LockKey;
 use crate::manager::{LockManager, Resolution, Resolved};
+use crate::os::clock;
+use crate::report::{self, label};
 use crate::stored::LARGEST_VALUE;
-use crate::{os::clock, report};
 
 /// How far a mark's end may be from `--expires`, which lacks the fraction of its second and
 /// includes the delay of a reply.
@@ -69,7 +70,7 @@ pub(super) async fn resolve(
         }
     }
     let show = screen.advice.command("show", key, "");
-    let key = clean(key);
+    let key = label(key);
     match resolved {
         Resolved::Done if has_value => writeln!(
             screen.out,

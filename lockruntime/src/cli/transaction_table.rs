@@ -6,7 +6,7 @@ use super::Screen;
 use super::render::{Cell, Tone, WIDEST, cell, clean, table, toned};
 use super::table_lock::TableLock;
 use super::transactions::Transaction;
-use crate::report::time;
+use crate::report::{label, time};
 
 const HEAD: [&str; 7] = [
     "KEY",
@@ -69,7 +69,7 @@ fn row(transaction: &Transaction, redraws: bool) -> Vec<Cell> {
     };
     let mut held = transaction.held();
     let first = transaction.awaited().or_else(|| held.next());
-    let first = first.flatten().unwrap_or(NEW_KEY);
+    let first = first.flatten().map_or(NEW_KEY.to_owned(), label);
     let row = [
         match held.count() {
             0 => cell(first),

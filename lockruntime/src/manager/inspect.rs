@@ -68,7 +68,7 @@ impl LockManager {
 
     /// Unlike [`snapshot`](Self::snapshot), this never tries a second reading of the text, which
     /// could show the holder of another key.
-    #[cfg(feature = "dashboard")]
+    #[cfg(any(feature = "cli", feature = "dashboard"))]
     pub(crate) async fn listed_snapshot(&self, key: &str) -> Result<Snapshot, LockError> {
         let (key, listed) = self.named(key)?;
         self.read_snapshot(listed.unwrap_or(key)).await

@@ -6,6 +6,7 @@
 )]
 
 mod chromium;
+mod rows;
 
 use std::io::{BufRead, BufReader};
 use std::process::{Command, Stdio};
@@ -99,6 +100,28 @@ async fn a_stall_of_redis_is_shown_while_it_lasts_and_no_longer() {
     let _second = second.await.unwrap();
     page.until_text(ROW, "pay::second");
     page.until(IS_LIVE);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs Chromium; ./tests/run --rest runs it"]
+async fn repeated_stalls_and_clicks_during_them_leave_no_long_pause() {
+    let mut server = RedisServer::start();
+    let (_lockctl, mut page) = open_lockctl(&server.url());
+    page.until_text("#table", "No locks are held");
+    for clicks in [0, 0, 2] {
+        server.pause();
+        page.until(IS_OLD);
+        for _ in 0..clicks {
+            page.click("#read");
+            page.until_text("#markstate", "failed");
+        }
+        server.resume();
+        page.until(IS_LIVE);
+        assert_eq!(page.evaluate("about.pauseMs <= 5000"), true);
+    }
+    page.click("#read");
+    page.until_text("#markstate", "0 interrupted");
+    assert!(page.text("#markstate").contains("still has its lease"));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

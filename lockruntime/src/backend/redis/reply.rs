@@ -161,8 +161,11 @@ pub(super) fn snapshot(value: &Value) -> Option<Result<Snapshot, ()>> {
     let micros = number(now)?;
     let json = bytes(json)?;
     let mut holders = match (json, number(left)) {
+        // No lock is empty or lacks a TTL, and calls can't get a key that has such a value.
+        _ if *left == Value::Int(-1) => return Some(Err(())),
+        (b"", Some(_)) => return Some(Err(())),
         // expired, or about to expire within this millisecond
-        (b"", _) | (_, None) => Vec::new(),
+        (_, None) => Vec::new(),
         (json, Some(left)) => match held(json, left, micros) {
             // this record stands for several holders
             Some(held) if held.owner == OwnerToken::ALL => several(sequence(holds)?, micros)?,
@@ -235,24 +238,20 @@ pub(super) fn listed(key: &str, value: &Value) -> Option<Option<Listed>> {
         return None;
     };
     let (micros, waiting) = (number(now)?, number(waiting)?);
-    // expired within this millisecond
-    let record = if *left == Value::Int(-2) {
-        &Value::BulkString(Vec::new())
-    } else {
-        record
-    };
+    // The key is missing, or has expired within this millisecond.
+    let is_gone = *left == Value::Int(-2);
     let left = number(left);
     let broken = |what: &str| LockState::Broken {
-        what: what.to_owned(),
+        what: format!("calls can't get this lock, because {what}"),
         left: left.map(Duration::from_millis),
     };
     let state = match (bytes(record), left) {
-        (None, _) => broken("the value isn't a string, so it isn't a lock record"),
-        (Some(b""), _) => LockState::Free,
+        _ if is_gone => LockState::Free,
+        (None, _) => broken("its value isn't a string, so it isn't a lock record"),
         (Some(json), left) => match held(json, left.unwrap_or(0), micros) {
-            Some(_) if left.is_none() => broken("the record has no TTL, but locks always have one"),
+            Some(_) if left.is_none() => broken("its record has no TTL, so it never expires"),
             Some(held) => LockState::Held(held),
-            None => broken("the value isn't a lock record that this version can read"),
+            None => broken("its value isn't a lock record that this version can read"),
         },
     };
     if state == LockState::Free && waiting == 0 {

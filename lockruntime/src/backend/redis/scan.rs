@@ -13,7 +13,7 @@ use redis::{Cmd, RedisError, Value};
 use super::connect::Connection;
 use super::script::Script;
 use super::{SNAPSHOT_TIMEOUT, keys, no_reply, reply, server_error};
-use crate::backend::{BackendError, BackendErrorKind, InterruptedKey, Listed, Listing};
+use crate::backend::{BackendError, BackendErrorKind, InterruptedKey, Listed, Listing, LockState};
 
 /// How many keys one `SCAN` examines.
 const BATCH: usize = 500;
@@ -146,10 +146,18 @@ async fn read(
         command.arg(TICKETS);
     };
     let value = script.call(connection, false, keys::ALONE, write);
-    let Some(value) = read_reply(connection, value).await? else {
-        return Ok(None);
-    };
     let key = listing.key_of(&record).unwrap_or(&record);
+    let value = match read_reply(connection, value).await {
+        Ok(Some(value)) => value,
+        Ok(None) => return Ok(None),
+        // Foreign data in place of one queue must not hide all other locks.
+        Err(error) if error.kind() == BackendErrorKind::Foreign => {
+            let what = format!("calls can't get this lock: {error}");
+            let state = LockState::Broken { what, left: None };
+            return Ok(Some(Some(Listed::new(key, state))));
+        }
+        Err(error) => return Err(error),
+    };
     let listed = reply::listed(key, &value);
     // foreign data can cause this, so the connection stays
     let foreign = || server_error::foreign(connection.address(), &record);

@@ -7,8 +7,8 @@ use super::interrupted::write_marks_elsewhere;
 use super::locks::hint;
 use super::render::clean;
 use super::{NOT_HELD, Outcome, SUCCESS, Screen, advice};
-use crate::error::{BackendErrorKind, LockError};
 use crate::manager::LockManager;
+use crate::report::{self, label};
 use fetch::KeyState;
 
 /// `lockctl show`.
@@ -20,11 +20,11 @@ pub(super) async fn show(
 ) -> Outcome {
     let snapshot = match locks.snapshot(key).await {
         Ok(snapshot) => snapshot,
-        Err(LockError::Backend { source, .. }) if source.kind() == BackendErrorKind::Foreign => {
-            print::write_broken(key, &source, screen)?;
+        Err(error) => {
+            let what = report::explain_broken(&error).ok_or(error)?;
+            print::write_broken(key, &what, screen)?;
             return Ok(SUCCESS);
         }
-        Err(error) => return Err(error.into()),
     };
     let state = KeyState::fetch(locks, key, snapshot, database).await?;
     if let Some(gap) = &state.database.gap {
@@ -43,7 +43,7 @@ pub(super) async fn show(
             screen.complaints,
             "lockctl: {} has no lock, result or mark in the backend under app {app} and env \
              {environment}",
-            clean(key)
+            label(key)
         )?;
     }
     if found_nothing {

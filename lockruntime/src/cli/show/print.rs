@@ -10,29 +10,16 @@ use crate::cli::render::{
 use crate::cli::replace::is_layer_key;
 use crate::cli::transactions::Transaction;
 use crate::cli::{NO_REPLY, NOT_HELD, Screen, advice, transaction_table};
-use crate::error::BackendError;
 use crate::manager::LockManager;
-use crate::report::{self, time};
+use crate::report::{self, label, time};
 
 /// Reports a key whose value isn't a lock.
-pub(super) fn write_broken(
-    key: &str,
-    source: &BackendError,
-    screen: &mut Screen<'_>,
-) -> io::Result<()> {
+pub(super) fn write_broken(key: &str, what: &str, screen: &mut Screen<'_>) -> io::Result<()> {
     if screen.json {
-        let value =
-            serde_json::json!({ "key": key, "state": "broken", "what": report::explain(source) });
-        writeln!(screen.out, "{}", render::json(&value))?;
+        writeln!(screen.out, "{}", render::json(&report::broken(key, what)))
     } else {
-        writeln!(
-            screen.out,
-            "{}  broken: {}",
-            clean(key),
-            clean(&report::explain(source))
-        )?;
+        writeln!(screen.out, "{}  broken: {}", label(key), clean(what))
     }
-    Ok(())
 }
 
 pub(super) fn write_json(
@@ -109,7 +96,7 @@ pub(super) fn write_summary(
     writeln!(
         screen.out,
         "{}  {}",
-        clean(key),
+        label(key),
         painted(status, tone, screen.colored)
     )?;
     if let Some(left) = state.result.filter(|_| state.database.has_claim()) {

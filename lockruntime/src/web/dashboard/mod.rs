@@ -36,9 +36,9 @@ const POLICY: &str = "default-src 'none'; script-src 'unsafe-inline'; style-src 
 /// [interrupted attempts](LockManager::list_interrupted) when you ask for them.
 ///
 /// While the page is open, your HTTP server reads the backend once a second, no matter how many
-/// browsers show the page. If that is slow, as beside millions of Redis keys, the updates get
-/// further apart, so that reading takes at most a tenth of the time. The page shows the age of its
-/// data, and dims it after three seconds.
+/// browsers show the page. If that is slow, as beside millions of Redis keys, it pauses after
+/// each read, for nine times as long but at most five seconds. The page shows the age of its data,
+/// and dims it after three seconds.
 ///
 /// The router only answers requests for an IP address, `localhost`, or a name that you pass to
 /// [`allow_host`](Self::allow_host).
@@ -141,7 +141,10 @@ async fn lock(
 ) -> Response {
     answer(match scanner.locks.listed_snapshot(&key).await {
         Ok(snapshot) => Ok(Json(report::snapshot(&key, &snapshot))),
-        Err(error) => Err(explain(&error)),
+        Err(error) => match report::explain_broken(&error) {
+            Some(what) => Ok(Json(report::broken(&key, &what))),
+            None => Err(explain(&error)),
+        },
     })
 }
 

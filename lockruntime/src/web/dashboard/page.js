@@ -68,8 +68,11 @@ function element(name, style, ...children) {
   return made;
 }
 
+// The server has escaped the keys. No other text may turn its line around either.
+const clean = text => String(text).replace(/\p{Bidi_Control}/gu, '\ufffd');
+
 function set(node, text, style) {
-  if (node.textContent !== String(text)) node.textContent = text;
+  if (node.textContent !== clean(text)) node.textContent = clean(text);
   if (style !== undefined && node.className !== style) node.className = style;
 }
 
@@ -124,8 +127,19 @@ async function untilUnpressed() {
 // ---- The list of locks
 
 const processOf = holder => (holder.process || '?') + ' (' + holder.pid + ')';
+const collator = new Intl.Collator('en', { numeric: true });
+const byKey = (a, b) => collator.compare(a.key, b.key) || (a.key < b.key ? -1 : 1);
 const nameOf = holder => holder ? holder.host + ' · ' + processOf(holder) : '–';
-const matches = key => key.toLowerCase().includes($('filter').value.trim().toLowerCase());
+
+// The filter is a part of a key, or a pattern for all of it, as in `lockctl ls`.
+function readFilter() {
+  const text = $('filter').value.trim().toLowerCase();
+  const wildcards = { '*': '.*', '?': '.' };
+  const source = text.replace(/\*+/g, '*').replace(/[\\^$.*+?()[\]{}|]/g, sign => wildcards[sign] || '\\' + sign);
+  const pattern = new RegExp('^' + source + '$', 'su');
+  const fits = name => name.toLowerCase().includes(text) || pattern.test(name.toLowerCase());
+  return ({ key, label }) => [key, label].some(fits);
+}
 
 // The state of a lock, its style, and its urgency.
 function stateOf({ state, held, shared, waiting, waitsMs }) {
@@ -133,16 +147,16 @@ function stateOf({ state, held, shared, waiting, waitsMs }) {
   if (state === 'broken') return ['broken', 'bad', 0];
   if (state === 'free') return ['free, others wait', 'warning', 3];
   if (shared?.overdue) return [shared.overdue + ' of ' + shared.holders + ' not renewed', 'bad', 1];
-  if (held.sharing && !shared) return ['held, renewals unknown', 'warning', 3];
   if (held.renewed === false) return ['not renewed', 'bad', 1];
   if (held.holder?.endless) return ['held', 'good', 5];
   if (held.ageMs > about.stuckMs) return ['held for a long time', 'warning', 2];
   if (Math.max(0, ...waitsMs) > about.stuckMs) return ['long wait', 'warning', 2];
+  if (held.sharing && !shared?.complete) return ['held, not all holders read', 'warning', 3];
   return ['held', 'good', waiting ? 4 : 5];
 }
 
-function createRow({ key }) {
-  const button = element('button', '', key);
+function createRow({ key, label }) {
+  const button = element('button', 'key', label);
   const line = element('tr', 'lock', element('td', '', button),
     ...cells('', 'held for', 'lease left', 'waiters', 'holder', 'function', 'fencing token'));
   const row = element('tbody', '', line);
@@ -151,7 +165,7 @@ function createRow({ key }) {
   button.onclick = () => {
     const opens = row.classList.toggle('open');
     button.setAttribute('aria-expanded', opens);
-    if (opens) openDetails(key, row);
+    if (opens) openDetails(key, label, row);
     else {
       details.get(key).line.remove();
       details.delete(key);
@@ -166,7 +180,6 @@ function updateRow(row, lock) {
   const left = held ? held.remainingMs : broken?.remainingMs;
   const holder = held?.sharing ? null : held?.holder;
   const several = held?.sharing && (shared ? shared.holders + ' sharing' : 'shared') + ' (' + held.sharing + ')';
-  row.hidden = !matches(lock.key);
   fill([...row.firstChild.children].slice(1), [
     [word, style + ' state'], [held ? time(held.ageMs) : '–', 'number'], [left == null ? '–' : time(left), 'number'],
     [lock.waiting || '–', lock.waiting ? 'number warning' : 'number faint'],
@@ -189,14 +202,19 @@ function bars(place, times) {
 
 function renderLocks() {
   const locks = list?.locks || [], held = locks.filter(lock => lock.held);
-  const longest = lock => Math.max(0, ...lock.waitsMs, lock.held?.ageMs || 0);
-  const rows = [...locks].sort((a, b) => stateOf(a)[2] - stateOf(b)[2] || longest(b) - longest(a) || (a.key < b.key ? -1 : 1));
+  const matches = readFilter();
+  // Each age is read at another moment, so an order by age would change with every update.
+  const rows = [...locks].sort((a, b) => stateOf(a)[2] - stateOf(b)[2] || byKey(a, b));
   // An open row outlives its lock, in its place, because it shows the outcome of a release.
   [...$('locks').byId?.keys() || []].forEach((key, place) => {
-    if (details.has(key) && !rows.some(lock => lock.key === key)) rows.splice(place, 0, { key, state: 'absent' });
+    if (!details.has(key) || rows.some(lock => lock.key === key)) return;
+    rows.splice(place, 0, { key, label: details.get(key).label, state: 'absent' });
   });
-  sync($('locks'), rows, lock => lock.key, createRow, updateRow);
-  $('none').hidden = rows.some(lock => matches(lock.key));
+  sync($('locks'), rows, lock => lock.key, createRow, (row, lock) => {
+    row.hidden = !matches(lock);
+    updateRow(row, lock);
+  });
+  $('none').hidden = rows.some(matches);
   set($('none'), !list ? 'Unknown: the locks have not been read yet.' : rows.length ? 'No lock matches this filter.'
     : list.gaps.length ? 'Unknown: the list is incomplete.' : 'No locks are held, and no calls are waiting.');
   const waiting = locks.reduce((sum, lock) => sum + lock.waiting, 0), waits = locks.flatMap(lock => lock.waitsMs);
@@ -205,10 +223,12 @@ function renderLocks() {
   bars($('holds'), list && held.map(lock => lock.held.ageMs));
   bars($('waits'), list && waits);
   set($('waitsmore'), waits.length < waiting ? 'Only the ' + waits.length + ' at the front of their queues, of ' + waiting + '.' : '');
-  const overdue = list?.overdue || [];
-  const describe = gone => gone.key + ' · ' + nameOf(gone.holder) + ' · last seen ' + gone.lastSeen;
+  const overdue = (list?.overdue || []).filter(matches).sort((a, b) => b.lastSeen.localeCompare(a.lastSeen) || byKey(a, b));
+  const describe = gone => clean(' · ' + nameOf(gone.holder) + ' · last seen ' + gone.lastSeen);
+  const create = gone => element('li', '', element('span', 'key', gone.label), describe(gone));
   $('overduecard').hidden = overdue.length === 0;
-  sync($('overdue'), overdue, describe, gone => element('li', '', describe(gone)), () => {});
+  set($('overduecount'), overdue.length);
+  sync($('overdue'), overdue, gone => gone.key + describe(gone), create, () => {});
 }
 
 async function pollLocks() {
@@ -233,9 +253,9 @@ async function pollLocks() {
 
 // ---- The holders and the queue of one lock
 
-function openDetails(key, row) {
+function openDetails(key, label, row) {
   const shown = {
-    key, readAt: null, failure: '', status: element('p'), outcome: element('p'), why: element('p', 'faint'), more: element('p', 'faint'),
+    key, label, readAt: null, failure: '', status: element('p'), outcome: element('p'), why: element('p', 'faint'), more: element('p', 'faint'),
     holders: table('holders', 'Host', 'Process', 'Function', 'Held for', 'Renewals', 'Owner', ''),
     queue: table('queue', 'Rank', 'Waited', 'Alive', 'Host', 'Process', 'Function'),
   };
@@ -288,6 +308,7 @@ async function readDetails(shown) {
   if (shown.readAt && shown.readAt[0] > asked[0]) return;
   shown.readAt = asked;
   shown.failure = '';
+  if (lock.state === 'broken') lock = { waiting: [], why: lock.what, isBroken: true };
   // The backend's order changes with every renewal.
   const holders = (lock.held ? [lock.held, ...lock.otherHolders] : []).sort((a, b) => a.fencingToken - b.fencingToken);
   sync(shown.holders.lastChild, holders, held => held.owner, held => createHolder(shown, held), (line, held) =>
@@ -299,12 +320,12 @@ async function readDetails(shown) {
   shown.queue.hidden = lock.waiting.length === 0;
   const listed = list.locks.find(it => it.key === shown.key)?.waiting || 0, count = lock.waiting.length;
   set(shown.more, count >= 1000 && listed > count ? 'These are the first ' + count + ' of ' + listed + ' waiters.' : '');
-  set(shown.why, lock.why || (holders.length ? '' : 'Nobody holds this lock.'));
+  set(shown.why, lock.why || (holders.length ? '' : 'Nobody holds this lock.'), lock.isBroken ? 'bad' : 'faint');
   renderAges();
 }
 
 async function release(shown, held, name) {
-  const question = 'Take ' + shown.key + ' from ' + name + ', which has held it since ' + held.since + '?\n\n'
+  const question = 'Take ' + shown.label + ' from ' + clean(name) + ', which has held it since ' + held.since + '?\n\n'
     + 'The first waiter gets the lock, and may be a retry of the same work. If the holder is alive, it runs until its next renewal.';
   if (!confirm(question)) return;
   set(shown.outcome, 'Releasing from ' + name + '…', 'outcome');
@@ -335,7 +356,7 @@ async function readMarks() {
   try {
     // The server may have to wait for its turn to scan.
     marks = await request('interrupted', TIMEOUT_MS * 50);
-    marks.keys.forEach((mark, index) => { mark.word = marks.words[index]; });
+    marks.keys.forEach((mark, index) => { mark.label = mark.word = marks.words[index]; });
     marks.keys.sort((a, b) => a.remainingMs - b.remainingMs);
     marksAt = asked;
     marksStatus = '';
@@ -361,7 +382,7 @@ function createMark(mark) {
 }
 
 function renderMarks() {
-  const all = marks?.keys || [], shown = all.filter(mark => matches(mark.key)).slice(0, MOST_MARKS);
+  const all = marks?.keys || [], shown = all.filter(readFilter()).slice(0, MOST_MARKS);
   sync($('markrows'), shown, mark => mark.expiresAt + mark.key, createMark, () => {});
   sync($('markgaps'), marks?.gaps || [], gap => gap, gap => element('li', '', gap), () => {});
   $('marks').hidden = shown.length === 0;
@@ -387,7 +408,9 @@ function renderAges() {
     if (isStale) set(shown.status, read + ': ' + (shown.failure || 'waiting for a reply'), 'bad');
     else set(shown.status, shown.readAt ? '' : 'reading…', 'faint');
   }
-  const count = marks && marks.keys.length + ' interrupted, read ' + ago(marksAt) + (marks.gaps.length ? ', but the list is incomplete:' : '');
+  const count = marks && marks.keys.length + ' interrupted, read ' + ago(marksAt)
+    + ". An attempt that still has its lease isn't listed, even if its process has died."
+    + (marks.gaps.length ? ' The list is incomplete:' : '');
   set($('markstate'), marksStatus || count || '', marksStatus.startsWith('failed') || marks?.gaps.length ? 'bad' : 'faint');
   $('marklist').classList.toggle('old', Boolean(marks) && since(marksAt) > OLD_MARKS_MS);
 }

@@ -98,12 +98,17 @@ fn together(seen: Vec<Listed>, needed: usize) -> Option<Listed> {
         LockState::Held(Held { owner, .. }) => Some(*owner),
         LockState::Free | LockState::Broken { .. } => None,
     };
-    let decided = seen.iter().find(|lock| {
-        let broken = matches!(lock.state, LockState::Broken { .. });
+    let is_broken = |lock: &&Listed| matches!(lock.state, LockState::Broken { .. });
+    let held = seen.iter().find(|lock| {
         let same = seen.iter().filter(|other| owner(other) == owner(lock));
-        broken || owner(lock).is_some() && same.count() >= needed
+        owner(lock).is_some() && same.count() >= needed
     });
-    let state = decided.map_or(LockState::Free, |lock| lock.state.clone());
+    let decided = held.or_else(|| seen.iter().find(is_broken));
+    let mut state = decided.map_or(LockState::Free, |lock| lock.state.clone());
+    if let LockState::Broken { what, .. } = &mut state {
+        let count = seen.iter().filter(is_broken).count();
+        *what = format!("on {count} of the masters, {what}");
+    }
     let queue = seen.into_iter().max_by_key(|lock| lock.waiting)?;
     (state != LockState::Free || queue.waiting > 0).then_some(Listed { state, ..queue })
 }

@@ -1,19 +1,22 @@
 //! Locks as JSON, for `lockctl --json` and the dashboard. Times are in milliseconds, dates are RFC 3339 in UTC. Scripts depend on these names.
 
+mod holders;
+
 use std::error::Error;
 use std::fmt::Write;
 use std::time::{Duration, SystemTime};
 
 use serde_json::{Value, json};
 
+#[cfg(feature = "cli")]
+use crate::backend::ServerInfo;
 use crate::backend::{
     Held, Holder, InterruptedList, Listed, LockState, RenewalState, Snapshot, WaitingTicket,
 };
-#[cfg(feature = "cli")]
-use crate::backend::{Inventory, ServerInfo};
-use crate::error::BackendError;
+use crate::error::{BackendError, BackendErrorKind, LockError};
 use crate::key::is_deceptive;
 use crate::os::clock::{self, Moment};
+pub(crate) use holders::{Holders, LockList};
 
 /// An error with its sources, which have the address and the advice.
 pub(crate) fn explain(mut error: &(dyn Error + 'static)) -> String {
@@ -72,14 +75,15 @@ pub(crate) fn waiter(ticket: &WaitingTicket) -> Option<Holder> {
     })
 }
 
-fn held(held: &Held) -> Value {
+/// `oldest` differs from `held` in the entry that a list has for all holders of a shared lock.
+fn held(held: &Held, oldest: &Held) -> Value {
     let one = !held.is_of_several();
     json!({
         "owner": one.then(|| held.owner.to_string()),
         "sharing": (!held.sharing.is_alone()).then(|| held.sharing.to_string()),
         "fencingToken": held.token.get(),
-        "since": held.since(),
-        "ageMs": millis(held.age),
+        "since": oldest.since(),
+        "ageMs": millis(oldest.age),
         "remainingMs": millis(held.left),
         "leaseMs": held.lease.map(millis),
         "renewed": match held.renewal_state() {
@@ -93,7 +97,7 @@ fn held(held: &Held) -> Value {
 }
 
 /// One lock of a list.
-pub(crate) fn listed(lock: &Listed) -> Value {
+fn listed(lock: &Listed, shared: Option<&Holders>) -> Value {
     let (state, by, broken) = match &lock.state {
         LockState::Held(by) => ("held", Some(by), None),
         LockState::Free => ("free", None, None),
@@ -101,8 +105,14 @@ pub(crate) fn listed(lock: &Listed) -> Value {
     };
     json!({
         "key": lock.key,
+        "label": label(&lock.key),
         "state": state,
-        "held": by.map(held),
+        "held": by.map(|by| held(by, shared.map_or(by, |shared| &shared.oldest))),
+        "shared": shared.map(|shared| json!({
+            "holders": shared.count,
+            "overdue": shared.overdue,
+            "complete": shared.is_complete(),
+        })),
         "broken": broken.map(|(what, left)| json!({ "what": what, "remainingMs": left.map(millis) })),
         "waiting": lock.waiting,
         "waitsMs": lock.waits.iter().copied().map(millis).collect::<Vec<_>>(),
@@ -110,9 +120,9 @@ pub(crate) fn listed(lock: &Listed) -> Value {
 }
 
 /// A list of locks, and which servers are missing.
-#[cfg(feature = "cli")]
-pub(crate) fn list(inventory: &Inventory) -> Value {
-    let locks: Vec<_> = inventory.locks.iter().map(listed).collect();
+pub(crate) fn list(LockList { inventory, shared }: &LockList) -> Value {
+    let describe = |lock: &Listed| listed(lock, shared.get(&lock.key));
+    let locks: Vec<_> = inventory.locks.iter().map(describe).collect();
     json!({ "locks": locks, "gaps": inventory.gaps })
 }
 
@@ -146,11 +156,27 @@ pub(crate) fn snapshot(key: &str, snapshot: &Snapshot) -> Value {
     json!({
         "key": key,
         "state": if snapshot.held.is_some() { "held" } else { "free" },
-        "held": snapshot.held.as_ref().map(held),
-        "otherHolders": snapshot.other_holders.iter().map(held).collect::<Vec<_>>(),
+        "held": snapshot.held.as_ref().map(|it| held(it, it)),
+        "otherHolders": snapshot.other_holders.iter().map(|it| held(it, it)).collect::<Vec<_>>(),
         "waiting": waiting.collect::<Vec<_>>(),
         "why": why(snapshot),
     })
+}
+
+/// Why calls fail, if a snapshot's error says that its key has something else than a lock.
+pub(crate) fn explain_broken(error: &LockError) -> Option<String> {
+    let source = error.backend_failure()?;
+    (source.kind() == BackendErrorKind::Foreign).then(|| {
+        format!(
+            "calls can't get this lock: {}. Find out what wrote that value before you delete it",
+            explain(source)
+        )
+    })
+}
+
+/// Stands in for the snapshot of such a key.
+pub(crate) fn broken(key: &str, what: &str) -> Value {
+    json!({ "key": key, "state": "broken", "what": what })
 }
 
 /// What was checked on each server.
@@ -216,13 +242,28 @@ pub(crate) fn time(time: Duration) -> String {
     }
 }
 
+/// Whether a reader can't see this character, or can't tell it from a space.
+fn is_hidden(c: char) -> bool {
+    is_deceptive(c) || (c.is_whitespace() && c != ' ')
+}
+
+/// A key or a value for people to read. It is quoted for a shell if it could look like another.
+pub(crate) fn label(text: &str) -> String {
+    if text.contains(|c| c == ' ' || is_hidden(c)) || text.starts_with(['\'', '$']) {
+        word(text)
+    } else {
+        text.to_owned()
+    }
+}
+
 /// Quotes a text for a shell.
 pub(crate) fn word(text: &str) -> String {
     let plain = |c: char| c.is_alphanumeric() && !is_deceptive(c) || "_-:./@%+,=".contains(c);
-    if !text.is_empty() && text.chars().all(plain) {
+    // zsh expands a word that starts with `=`.
+    if !text.is_empty() && !text.starts_with('=') && text.chars().all(plain) {
         return text.to_owned();
     }
-    if !text.contains(is_deceptive) {
+    if !text.contains(is_hidden) {
         return format!("'{}'", text.replace('\'', "'\\''"));
     }
     // as bytes, because the characters must neither reach the terminal nor get lost
@@ -267,6 +308,8 @@ mod tests {
             ("it's;x", "'it'\\''s;x'"),
             ("a\u{202e}", "$'a\\xe2\\x80\\xae'"),
             ("a\u{3164}", "$'a\\xe3\\x85\\xa4'"),
+            ("a\u{a0}b", "$'a\\xc2\\xa0b'"),
+            ("=ls", "'=ls'"),
             ("", "''"),
         ] {
             assert_eq!(word(key), expected);

@@ -1,0 +1,132 @@
+//! What the page's rows say, their order, and the filter.
+
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use serde_json::{Value, json};
+use tests::{RedisServer, wire};
+
+use super::chromium::Chromium;
+use super::{ROW, connect, open_lockctl};
+
+/// The visible text of each visible element that matches.
+fn list_texts(page: &mut Chromium, selector: &str) -> Value {
+    page.evaluate(&format!(
+        "[...document.querySelectorAll({selector:?})].filter(it => it.offsetParent).map(it => it.innerText)"
+    ))
+}
+
+fn filter(page: &mut Chromium, text: &str) {
+    page.click("#filter");
+    page.evaluate("$('filter').select()");
+    page.type_text(text);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs Chromium; ./tests/run --rest runs it"]
+async fn a_second_holder_does_not_hide_a_stuck_one() {
+    let server = RedisServer::start();
+    let locks = connect(&server.url()).await;
+    let take = || locks.lock("boleto:42").permits(2).acquire();
+    let first = take().await.unwrap();
+    let _second = take().await.unwrap();
+    // A holder's token is the time of its grant, in microseconds.
+    let raw = server.raw();
+    let records = format!("{}:r", wire::queue("boleto:42"));
+    let owner = first.owner_token().to_string();
+    let record: String = raw.run(&["HGET", &records, &owner]);
+    let token = first.fencing_token().get();
+    let older = record.replace(&token.to_string(), &(token - 360_000_000).to_string());
+    raw.run::<()>(&["HSET", &records, &owner, &older]);
+    let (_lockctl, mut page) = open_lockctl(&server.url());
+    page.until_text(&format!("{ROW} .warning"), "held for a long time");
+    assert!(page.text(ROW).contains("6 min"));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs Chromium; ./tests/run --rest runs it"]
+async fn locks_that_were_taken_at_once_keep_their_order_and_the_scrolling() {
+    let server = RedisServer::start();
+    let locks = connect(&server.url()).await;
+    let keys: Vec<_> = (0..400).map(|id| format!("order:{id}")).collect();
+    let take = async |key: &String| locks.lock(key).acquire().await.unwrap();
+    let _guards = join_all(keys.iter().map(take)).await;
+    let (_lockctl, mut page) = open_lockctl(&server.url());
+    page.until_text("#state", "400 held");
+    page.evaluate("scrollTo(0, 5000)");
+    for _ in 0..2 {
+        page.until_updated("#locks");
+        assert_eq!(list_texts(&mut page, ".lock button"), json!(keys));
+        assert_eq!(page.evaluate("scrollY"), 5_000);
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs Chromium; ./tests/run --rest runs it"]
+async fn holders_that_have_gone_obey_the_filter_and_leave_the_table_in_view() {
+    let server = RedisServer::start();
+    let locks = connect(&server.url()).await;
+    let raw = server.raw();
+    let mut guards = Vec::new();
+    for key in (0..25).map(|id| format!("order:{id}")) {
+        let request = locks.lock(&key).lease(Duration::from_secs(3_600));
+        guards.push(request.acquire().await.unwrap());
+        raw.run::<()>(&["EXPIRE", &wire::record(&key), "600"]);
+    }
+    let (_lockctl, mut page) = open_lockctl(&server.url());
+    page.until("document.querySelectorAll('.lock .bad').length === 25");
+    raw.run::<()>(&["FLUSHALL"]);
+    page.until_text("#overduecount", "25");
+    let is_in_view = "$('table').getBoundingClientRect().top < innerHeight * 0.6";
+    assert_eq!(page.evaluate(is_in_view), true);
+    filter(&mut page, "order:24");
+    assert_eq!(list_texts(&mut page, "#overdue .key"), json!(["order:24"]));
+    filter(&mut page, "boleto");
+    assert_eq!(page.evaluate("$('overduecard').hidden"), true);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs Chromium; ./tests/run --rest runs it"]
+async fn the_row_and_the_details_say_why_a_foreign_value_blocks_its_key() {
+    let server = RedisServer::start();
+    let record = wire::record("boleto:42");
+    server.raw().run::<()>(&["SET", &record, "theirs"]);
+    let (_lockctl, mut page) = open_lockctl(&server.url());
+    page.until_text(ROW, "calls can't get this lock");
+    page.click(&format!("{ROW} button"));
+    page.until_text(".detail .bad", "calls can't get this lock");
+    assert!(!page.text(".detail").contains("Nobody holds"));
+    server.raw().run::<()>(&["DEL", &record]);
+    page.until_text(".detail", "Nobody holds");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs Chromium; ./tests/run --rest runs it"]
+async fn the_filter_takes_patterns_and_no_key_looks_like_another() {
+    let server = RedisServer::start();
+    let locks = connect(&server.url()).await;
+    let keys = [
+        "invoice:1",
+        "old-invoice:1",
+        "a b",
+        "a  b",
+        "a\u{202e}cb",
+        "q?(x",
+    ];
+    let take = async |key| locks.lock(key).acquire().await.unwrap();
+    let _guards = join_all(keys.map(take)).await;
+    let (_lockctl, mut page) = open_lockctl(&server.url());
+    page.until_text("#state", "6 held");
+    for (text, shown) in [
+        ("invoice:*", json!(["invoice:1"])),
+        ("*INVOICE:?", json!(["invoice:1", "old-invoice:1"])),
+        ("voice", json!(["invoice:1", "old-invoice:1"])),
+        ("?(", json!(["q?(x"])),
+        ("a.b", json!([])),
+        ("a *b", json!(["'a  b'", "'a b'"])),
+        ("cb", json!([r"$'a\xe2\x80\xaecb'"])),
+    ] {
+        filter(&mut page, text);
+        assert_eq!(list_texts(&mut page, ".lock button"), shown, "{text}");
+    }
+}
