@@ -1,5 +1,6 @@
 //! The command line.
 
+mod help;
 mod restore;
 
 use std::time::{Duration, SystemTime};
@@ -30,13 +31,17 @@ Exit codes:
   1  the backend couldn't be reached, or the output couldn't be written
      (ls: some servers didn't reply; watch: the backend never replied;
      copy, record: a key or a server failed, or the output was closed, so repeat the command)
-  2  invalid command line, or no app or env (copy, record: or a refused source, target or file)
+  2  invalid command line, no app or env, or a command that needs a backend on none://
+     (copy, record: or a refused source, target or file)
   3  show: the lock has no holder and no waiters
      forget: there is no stored result, so nothing was changed
      resolve: the key is locked or isn't in the expected state, so nothing was changed
      release: this owner no longer holds the lock, so nothing was done
      copy, record: a key is locked or still running, so repeat the command; or the source is empty
   4  doctor: there is a problem, or something couldn't be checked
+
+It waits about 5 s for a connection and for each reply, but fails at once if a connection is refused
+or a password is wrong. Each command's --help has its limits and its JSON.
 
 Times are measured by the backend's clock, and dates are in UTC. A mark's expiry is its remaining
 time added to this machine's clock. NO_COLOR=1 turns colours off.";
@@ -78,6 +83,7 @@ pub(super) struct StorageArguments {
 #[derive(Debug, Subcommand)]
 pub(super) enum Command {
     /// List all locks that have a holder or waiters, or the keys of interrupted attempts
+    #[command(after_long_help = help::LS)]
     Ls {
         /// Key pattern: `*` matches any text, and `?` matches one character
         #[arg(default_value = "*")]
@@ -89,7 +95,7 @@ pub(super) enum Command {
         database: DatabaseArguments,
     },
     /// Show one lock: its holder, its queue, why the first waiter isn't running, and any stored result or mark
-    #[command(after_help = "Exit code 3: the lock has no holder and no waiters.")]
+    #[command(after_long_help = help::SHOW)]
     Show {
         /// The key, without app and environment: boleto:42
         key: String,
@@ -214,15 +220,13 @@ Examples:
         within: bool,
     },
     /// Check whether the backend is suitable for locks: version, memory, persistence, replicas, clock, permissions, expiry, round trip
-    #[command(after_help = "\
-With --database, it also checks that this database has all migrations or within.sql, and that its expired rows are being deleted.
-
-Exit code 4: there is a problem, or something couldn't be checked.")]
+    #[command(after_long_help = help::DOCTOR)]
     Doctor {
         #[command(flatten)]
         database: DatabaseArguments,
     },
     /// Delete the expired rows of `within` and `transaction`, for all apps and environments. Doesn't need --url
+    #[command(after_long_help = help::SWEEP)]
     Sweep {
         #[command(flatten)]
         database: DatabaseArguments,
@@ -234,6 +238,7 @@ Exit code 4: there is a problem, or something couldn't be checked.")]
         count: u32,
     },
     /// Serve a live web dashboard (feature `dashboard`)
+    #[command(after_long_help = help::SERVE)]
     Serve(Page),
     /// Print completions for a shell: bash, zsh, fish, …
     #[command(after_help = "Example: lockctl completions bash > /etc/bash_completion.d/lockctl")]

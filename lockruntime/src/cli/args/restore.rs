@@ -7,29 +7,56 @@ use clap::Args;
 
 use crate::manager::LONGEST_TTL;
 
+/// What both commands do when they are repeated, and their report.
+const REPORT_HELP: &str = "\
+This never waits for a lock. With your service stopped, it never replaces a result either, so you can
+interrupt and repeat it. A killed run leaves a few keys locked for 10 s. Resolve marks only after
+your last run, because a repeat undoes `resolve --not-done` and `forget`. On a Redis that is still in
+use, it can replace a late result that arrives within the same round trip; retries still don't run.
+It warns if the target evicts keys. If the target keeps refusing a large value, it gets the result
+without that value, so retries get \"Already done\", and the report lists that key, with code 1.
+
+Exit codes:
+  0  every key was handled. Without --write, the last line says whether there is anything to write.
+     What expires within a second counts as expired
+  1  a key or a server failed, a Redis was replaced during the run (which only shows with +info),
+     or the output was closed. Fix the cause, and repeat the command
+  2  the command line, a backend or the file was refused, and nothing was written
+  3  a key is locked on the target, or an attempt is still running on the source and was copied as
+     a mark: repeat the command once its lease has ended. Or the source is empty
+
+With --json, the report has `write`, `source`, `target`, `warnings`, `keys`, `counts`, `gaps` and
+`complete`. Each entry of `keys` has a `key`, a `reason`, and one of these as its `problem`:
+mayHaveRunTwice, hadMark, locked, running, valueDropped or failed. `counts` has `results` and
+`marks`, which were or would be written, and `hadResult`, `hadMark`, `expired`, `locked` and `failed`.";
+
 const COPY_HELP: &str = "\
 Without --write, this changes nothing, and prints what it would do. The target is the backend of
 --url or LOCK_URL. Stop every instance that uses either side first, or retries pay again before
 their results arrive.
 
-It copies every result byte for byte with its remaining TTL, and every mark. It never writes to the
-source and never waits for a lock. With your service stopped, it never replaces a result either, so
-you can interrupt and repeat it.
+It copies every result byte for byte with its remaining TTL, including the responses of the
+Idempotency-Key layer and the periods of jobs, and every mark. Its time grows with their number, but
+its memory doesn't. Results of several megabytes need a link of well over 250 kB/s. A result that has
+lost its TTL is listed as failed, until you give it one.
 
-A result replaces a mark, and of two marks the later end wins. Resolve marks only after your last
-copy, because a repeat undoes `resolve --not-done` and `forget`.
+The source is only read, so it may be full or lack its replicas, but its user needs a service's
+permissions. End a CLIENT PAUSE WRITE first, which holds these reads too, and let a resharding
+finish, because a scan can miss a moving slot. It can't be one node of a cluster, a replica, the
+target itself (by its run_id), or PostgreSQL, which doesn't keep the names of its results' keys.
 
 If another deployment has used the source's app and env, never copy from it: its results would
-suppress your real payments with the same keys.
+suppress your real payments with the same keys, and this command can't tell.
 
-Keys that both sides know differently are listed as \"may have run twice\". Save that list, because
-a repeat may not show them again. It is no proof either way: equal values hide a second run, and a
-mark from a replica or a backup shows a false one.
+  The source has  The target has  This command         May have run twice
+  a result        a result        keeps the target's   if they differ
+  a result        a mark          replaces the mark    yes
+  a mark          a result        keeps the result     yes
+  a mark          a mark          keeps the later end  if their ends are over 2 s apart
 
-Exit code 0: every key was handled. 1: a key or a server failed, or the output was closed. 2: a server
-was refused, such as a replica or one node of a cluster. 3: a key is locked on the target, an attempt
-is still running on the source, or the source is empty. While the last line starts with `incomplete`,
-fix the cause and repeat the command.
+Save the list of keys that \"may have run twice\", because a repeat no longer finds a mark that was
+replaced. It doesn't change the exit code, and is no proof either way: equal values hide a second
+run, and a mark from a replica or a backup, or one that you have settled as done, shows a false one.
 
 Examples:
   lockctl copy --from redis://10.0.0.2:6379
@@ -38,20 +65,35 @@ Examples:
 const RECORD_HELP: &str = "\
 Without --write, this changes nothing, and prints what it would do. Compare the first keys, the app
 and the env that it prints with your service's, because a key that differs in one character protects
-nothing. Stop your service first, and run `copy` before this. With your service stopped, a result is
-never replaced, so a repeat corrects neither its value nor its TTL.
+nothing. Stop your service first, and run `copy` before this. A repeat corrects neither a value nor
+a TTL.
 
 Cells must hold the final values, as they are after the attribute's `with` and after any method in a
 placeholder, because `record` evaluates neither. Export the file as CSV: PostgreSQL's text format
 doubles backslashes, so use COPY with (FORMAT csv, HEADER).
 
-The file needs a header that names each placeholder, in any case. Cells may be separated by commas,
-semicolons or tabs, and the text may be UTF-8, or UTF-16 with a BOM. It may have up to 1 GiB, and
-is checked as a whole before the first write. Export ids as text, because a spreadsheet rounds long
-numbers and drops leading zeros.
+The file may have up to 1 GiB, and is checked as a whole before the first write. Its header is the
+first row that names each placeholder, in any case. Cells may be separated by commas, semicolons or
+tabs, and the header or the rows may end with one more separator. The cells that are used must be
+UTF-8, unless the file is UTF-16 with a BOM. Empty rows, repeated rows and a title are skipped, so
+check the count of distinct keys. Export ids as text, because a spreadsheet rounds long numbers, and
+nothing shows that it has dropped leading zeros.
+
+Where a file could mean two things, this stops, and names the line and the cause:
+  - a row above the header that is as full as the table's, or a second header that differs, as
+    after sorting or joining files. Delete a title above a single column
+  - a missing id (empty, NULL, \\N, NaN, None, #N/A, #N/D), or text such as Total in a column that
+    is mostly numbers. Record real ids of both kinds from separate files
+  - an id that a spreadsheet has changed: 2.37909E+46, 42.0, '007, or long ids that all have only
+    zeros after their 15th digit
+  - an id with a control character, or with spaces that may belong to it. Unquoted spaces are
+    dropped around a number, or if the header has them too
+  - a quote that isn't closed or encloses other rows, a row with another number of cells, or a key
+    with two values
 
 --value names a column of JSON, with the type that the function stores: see `resolve --help`.
-Without it, retries don't run, and get the error \"Already done\". A result replaces a mark.
+Without it, retries don't run, and get the error \"Already done\". A result replaces a mark, and
+the report lists those keys.
 
 --interrupted stores marks, which you then list and resolve. A key that has a mark keeps it. The
 expiry of a new mark counts from now, so it doesn't tell when the attempt started.
@@ -63,16 +105,13 @@ What it can't do:
   - It stores no fingerprint, so a different request with the same key gets the result too.
   - It shortens keys of over 512 bytes. If your service has its own key_limit, its long keys differ.
 
-Exit code 0: every key was handled. 1: a key or the server failed, or the output was closed. 3: a
-key is locked. After 1 or 3, fix the cause and repeat the command.
-
 Examples:
   lockctl record 'boleto:<id>' charges.csv --ttl 24h --value receipt
   lockctl record 'boleto:<id>' charges.csv --ttl 24h --value receipt --write
   lockctl record 'order:<order.id>' unknown.csv --ttl 24h --interrupted --write";
 
 #[derive(Args, Debug)]
-#[command(after_help = COPY_HELP)]
+#[command(after_long_help = format!("{COPY_HELP}\n\n{REPORT_HELP}"))]
 pub(in crate::cli) struct CopyArguments {
     /// The source: one Redis, Sentinel or Cluster. It has the target's app and env, unless its URL names others
     #[arg(long, value_name = "URL")]
@@ -86,7 +125,7 @@ pub(in crate::cli) struct CopyArguments {
 }
 
 #[derive(Args, Debug)]
-#[command(after_help = RECORD_HELP)]
+#[command(after_long_help = format!("{RECORD_HELP}\n\n{REPORT_HELP}"))]
 pub(in crate::cli) struct RecordArguments {
     #[arg(help = "The attribute's key, such as 'boleto:<id>'. Each placeholder names a column")]
     pub(in crate::cli) template: String,

@@ -1,0 +1,58 @@
+//! The reference that `--help` adds for the commands that inspect locks.
+
+pub(super) const LS: &str = "\
+A key with spaces or invisible characters is quoted for a shell. AGE is that of the oldest holder,
+among at most 1,000. A lock is `broken` if its key has a value that isn't a lock, which blocks calls.
+
+Exit code 1 also means that the list is incomplete, and `gaps` in the JSON says what is missing. A
+cluster's list can also miss a slot that is moving, without a gap or code 1.
+
+With --database, this also lists the transactions that hold or wait for a key. It only reads, and
+never prints the text of a query.
+  - A key is shown as `(new key)` until its row first commits. The pattern, --app and --env don't
+    filter those, so they may belong to another service. `show` finds such a key by its name.
+  - Every transaction is listed that holds both an advisory lock and a lock on lockruntime.commits,
+    with those that wait for it or block it. Your own advisory locks in it look like new keys.
+  - Behind a pooler, CLIENT is the pooler's address.
+  - A call with `transaction` queues in the lock backend, and not in PostgreSQL.
+  - Exit code 1 also means that the database was unreachable, or that a table lock blocks reads.
+
+With --json, each entry of `transactions` has `pid`, `application`, `user`, `clientAddress`,
+`state`, `openMs`, `stateMs` (the time in that state, or waiting), `holds` (a list of keys) and
+`waits` (null, or the `key` and its holder's `pid`). Unreadable values are null. While the table is
+blocked, `tableLock` has the number of `waiting` transactions and a list of `blockers`, each with
+`pid`, `application`, `user`, `granted` and `waitsFor` (a list of pids).";
+
+pub(super) const SHOW: &str = "\
+With --database and --json, `transactions` and `tableLock` are as in `ls --help`, and `claimed` is
+true if a claim has committed without a result. The other fields only describe the lock backend, so
+`state` is \"unknown\" on none://.
+
+Exit code 3: the lock has no holder and no waiters. With --database, 1 also means that the backend
+has neither and the transactions couldn't be read, or that a table lock hides the stored result.";
+
+pub(super) const DOCTOR: &str = "\
+With --database, it also checks that this database has all migrations or within.sql, and warns if a
+row expired more than three days ago. On postgres://, it checks both without --database.
+
+It only sees the server that a host name leads to now. A running manager of one Redis or a quorum
+looks its names up every 10 s. If the answer lacks the address of its connection, it compares the
+servers' INFO, and repeats that with a backoff of up to a minute. If two masters have different ids,
+it also writes a short-lived key to its own, because a sharded service's addresses share their data.
+If its master refuses that key, it only warns if the replication ids show a promoted replica. It
+logs nothing for the same server or a replica, and only at `debug` if it can't compare them, as
+without +info. Its finding in `health` ends when the name is corrected, when the other server has
+become a replica, or after three failed comparisons in a row.
+
+Exit code 4: there is a problem, or something couldn't be checked.";
+
+pub(super) const SWEEP: &str = "\
+You can run this beside your service, because it commits every 1,000 rows, and skips rows that a
+call has locked.";
+
+pub(super) const SERVE: &str = "\
+The page asks for the locks once a second. After three seconds without an answer, or after an error,
+it dims them and says why. If five scans in a row are slow, as beside millions of Redis keys, each
+is followed by a pause that is nine times as long, but at most 5 s. A scan that fails causes none.
+
+The filter takes a part of a key, or a pattern for all of it, as `ls` does.";
