@@ -1,5 +1,5 @@
 //! Each argument is in the key, in the fingerprint or in `ignore`.
-//! Mistakes: 9.
+//! Mistakes: 10.
 
 use lockruntime::{LockError, distributed_lock};
 
