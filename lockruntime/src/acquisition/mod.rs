@@ -93,7 +93,7 @@ mod state;
 pub(crate) mod tests;
 
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::task::{Poll, Waker};
 use std::time::Duration;
 
@@ -136,6 +136,8 @@ pub(crate) struct Acquisition {
     pub(crate) since: Moment,
     /// The tokio runtime that polls the call.
     pub(crate) runtime: Option<Id>,
+    /// Why the backend isn't known to keep this call's result, so that its function must not start.
+    pub(crate) durability_problem: OnceLock<BackendError>,
     /// Invariant 1, in nanoseconds of the boot-time clock; 0 while the lock isn't held.
     deadline: AtomicU64,
     state: Mutex<State>,
@@ -168,6 +170,7 @@ impl Acquisition {
             ticket,
             since,
             runtime,
+            durability_problem: OnceLock::new(),
             deadline: AtomicU64::new(0),
             state: Mutex::new(State::new()),
             changed: Notify::new(),

@@ -155,6 +155,7 @@
 
 mod caller_connection;
 mod capability;
+mod durability;
 pub(crate) mod export;
 mod interrupted;
 mod listing;
@@ -180,6 +181,7 @@ use std::time::Duration;
 pub use caller_connection::CallerConnections;
 pub(crate) use caller_connection::{CallerConnection, FindConnection, Pending, Repeat};
 pub use capability::Capabilities;
+pub use durability::DurabilityProof;
 use export::Export;
 pub use interrupted::{InterruptedKey, InterruptedList};
 pub use listing::{Check, CheckState, Inventory, Listed, Listing, LockState, ServerInfo};
@@ -265,14 +267,17 @@ pub trait Backend: fmt::Debug + Send + Sync + 'static {
         Box::pin(std::future::ready(Ok(Health::new())))
     }
 
-    /// Checks whether the backend keeps its results and marks, which calls with
+    /// Checks whether the server that has this lock keeps its results and marks, which calls with
     /// `on_interrupted = "refuse"` rely on. By default it passes, so a wrapper must forward it.
     ///
-    /// Return [`BackendErrorKind::Unsupported`] if it can lose them, and say what to change. Those
-    /// calls then fail with that error. Any other error means that there is no answer yet. The
-    /// manager repeats the check until it has passed once.
-    fn check_durability(&self) -> BoxFuture<Result<(), BackendError>> {
-        Box::pin(std::future::ready(Ok(())))
+    /// Return [`BackendErrorKind::Unsupported`] if the server can lose them, and say what to change.
+    /// The call fails with any error that you return. If you have no answer yet, you may wait for
+    /// one: the manager drops the future in time, and the call's error is then retryable.
+    ///
+    /// Each call that the latest proof doesn't cover runs this check, while it holds its lock.
+    fn check_durability(&self, record: &str) -> BoxFuture<Result<DurabilityProof, BackendError>> {
+        let _ = record;
+        Box::pin(std::future::ready(Ok(DurabilityProof::new(|_| true))))
     }
 
     /// Creates or upgrades what the backend needs, such as tables, and returns how many steps that

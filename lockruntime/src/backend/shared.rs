@@ -6,9 +6,9 @@ use std::time::Duration;
 use super::export::{Export, Server};
 use super::{
     AcquireReply, AcquireRequest, Backend, BackendError, BoxFuture, CallerConnections,
-    Capabilities, HeartbeatReply, HeartbeatRequest, InterruptedList, Inventory, Listing, Notifier,
-    ReleaseRequest, Released, RenewRequest, Renewed, Replaced, Replacement, Replies, ServerInfo,
-    Snapshot, WithdrawRequest, Withdrawn,
+    Capabilities, DurabilityProof, HeartbeatReply, HeartbeatRequest, InterruptedList, Inventory,
+    Listing, Notifier, ReleaseRequest, Released, RenewRequest, Renewed, Replaced, Replacement,
+    Replies, ServerInfo, Snapshot, WithdrawRequest, Withdrawn,
 };
 use crate::health::Health;
 
@@ -58,8 +58,8 @@ impl<B: Backend + ?Sized> Backend for Arc<B> {
         B::health(self)
     }
 
-    fn check_durability(&self) -> BoxFuture<Result<(), BackendError>> {
-        B::check_durability(self)
+    fn check_durability(&self, record: &str) -> BoxFuture<Result<DurabilityProof, BackendError>> {
+        B::check_durability(self, record)
     }
 
     fn migrate(&self) -> BoxFuture<Result<usize, BackendError>> {

@@ -491,9 +491,9 @@ pub(crate) async fn acquire(
     watchdog: &Watchdog,
     spec: Box<CallSpec>,
 ) -> Result<LockGuard, LockError> {
-    let needs_check = durability::is_needed(&spec) && !watchdog.is_durable();
+    let is_checked = durability::is_needed(&spec);
     let mut guard = lock_key(watchdog, spec).await?;
-    if needs_check {
+    if is_checked && !durability::is_proven(watchdog, &guard) {
         guard = Box::pin(durability::admit(watchdog, guard)).await?;
     }
     guard.start_work();

@@ -216,9 +216,10 @@ impl LockManagerBuilder {
     /// Sets whether calls with `on_interrupted = "refuse"` need a Redis that
     /// [keeps its data](crate::guide::redis#durability). Defaults to `true`.
     ///
-    /// Such a call fails before its function starts if a master evicts keys, or has no append-only
-    /// file. Set `false` only if your provider is durable in another way, or if you accept that
-    /// **a retry pays again after Redis has lost a result**.
+    /// Such a call fails before its function starts, unless its master's `INFO` shows a finished
+    /// append-only file and `noeviction`. Set `false` only if your provider is durable in another
+    /// way or hides those fields, or if you accept that **a retry pays again after Redis has lost a
+    /// result**.
     pub fn check_durability(mut self, checks: bool) -> Self {
         self.check_durability = Some(checks);
         self

@@ -435,13 +435,16 @@ impl LockManager {
         )
     }
 
-    /// Checks whether the backend can grant locks, and whether it will keep them.
+    /// Checks whether the backend can grant locks.
     ///
     /// This acquires, renews and releases a lock on a test key. The manager also runs the read-only
     /// checks when it first connects, and logs each finding once.
     ///
-    /// A readiness probe should only fail for [fatal](crate::Finding::is_fatal) findings. Locks
-    /// still work with the others, such as an eviction policy, so alert on those instead.
+    /// A readiness probe should only fail for [fatal](crate::Finding::is_fatal) findings. Plain
+    /// locks still work with the others, such as an eviction policy, so alert on those instead.
+    ///
+    /// **This doesn't check [durability](crate::guide::redis#durability)**, so it can pass while all
+    /// calls with `on_interrupted = "refuse"` fail. Run `lockctl doctor` before you deploy those.
     ///
     /// ```
     /// use lockruntime::{Finding, LockManager};

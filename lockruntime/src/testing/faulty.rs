@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use crate::backend::{
     AcquireReply, AcquireRequest, Backend, BackendError, BackendErrorKind, BoxFuture, Capabilities,
-    HeartbeatReply, HeartbeatRequest, InterruptedList, Inventory, Listing, Notification, Notifier,
-    ReleaseRequest, Released, RenewRequest, Renewed, Replies, ServerInfo, Snapshot,
-    WithdrawRequest, Withdrawn,
+    DurabilityProof, HeartbeatReply, HeartbeatRequest, InterruptedList, Inventory, Listing,
+    Notification, Notifier, ReleaseRequest, Released, RenewRequest, Renewed, Replies, ServerInfo,
+    Snapshot, WithdrawRequest, Withdrawn,
 };
 use crate::health::Health;
 use crate::os::clock;
@@ -227,8 +227,8 @@ impl Backend for FaultyBackend {
         self.call(INSPECTION, |inner| inner.health())
     }
 
-    fn check_durability(&self) -> BoxFuture<Result<(), BackendError>> {
-        self.inner.check_durability()
+    fn check_durability(&self, record: &str) -> BoxFuture<Result<DurabilityProof, BackendError>> {
+        self.inner.check_durability(record)
     }
 
     fn migrate(&self) -> BoxFuture<Result<usize, BackendError>> {

@@ -47,9 +47,9 @@ use super::export::{Export, Server};
 use super::patience::Patience;
 use super::{
     AcquireReply, AcquireRequest, Acquired, Backend, BackendError, BackendErrorKind, BoxFuture,
-    CallerConnections, Capabilities, HeartbeatReply, HeartbeatRequest, InterruptedList, Inventory,
-    Listing, Notifier, ReleaseRequest, Released, RenewRequest, Renewed, Replaced, Replacement,
-    Replies, ServerInfo, Snapshot, WithdrawRequest, Withdrawn,
+    CallerConnections, Capabilities, DurabilityProof, HeartbeatReply, HeartbeatRequest,
+    InterruptedList, Inventory, Listing, Notifier, ReleaseRequest, Released, RenewRequest, Renewed,
+    Replaced, Replacement, Replies, ServerInfo, Snapshot, WithdrawRequest, Withdrawn,
 };
 use crate::health::Health;
 use crate::options::Sharing;
@@ -511,9 +511,16 @@ impl Backend for RedisBackend {
         Box::pin(async move { shared.health().await })
     }
 
-    fn check_durability(&self) -> BoxFuture<Result<(), BackendError>> {
+    fn check_durability(&self, record: &str) -> BoxFuture<Result<DurabilityProof, BackendError>> {
         let shared = Arc::clone(&self.shared);
-        Box::pin(async move { durability::check(&shared.topology).await })
+        let record = record.to_owned();
+        Box::pin(async move {
+            shared.topology.await_durability(&record).await?;
+            let shared = Arc::downgrade(&shared);
+            Ok(DurabilityProof::new(move |record| {
+                (shared.upgrade()).is_some_and(|shared| shared.topology.is_durable(record))
+            }))
+        })
     }
 
     fn list(&self, listing: Listing) -> BoxFuture<Result<Inventory, BackendError>> {

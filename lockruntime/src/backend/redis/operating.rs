@@ -140,6 +140,9 @@ impl RedisShared {
             servers.push(match connection {
                 Ok(connection) => {
                     let mut info = server_info::collect(&connection, listing).await;
+                    if let Some(record) = self.topology.unused_record(&address, &trial::name()) {
+                        server_info::check_default_user(&mut info, &connection, &record).await;
+                    }
                     match self.try_lock(&connection).await {
                         Ok(()) => info.add(
                             "lock",

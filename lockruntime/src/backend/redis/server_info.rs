@@ -6,10 +6,13 @@ use std::time::Duration;
 use redis::{FromRedisValue, Value};
 
 use super::connect::Connection;
+use super::durability::verdict::{
+    File, REFUSALS, RETRY_REWRITE, STOP_EVICTION, TURN_ON, Verdict, WAIT,
+};
 use super::info::{MEMORY, ROLE, VERSION};
-use super::{reply, scan, server_error};
+use super::{keys, reply, scan, server_error};
 use crate::backend::CheckState::{Bad, Good, Unknown, Warning};
-use crate::backend::{BackendErrorKind, Listing, ServerInfo};
+use crate::backend::{BackendErrorKind, CheckState, Listing, ServerInfo};
 use crate::health::Finding;
 use crate::os::clock;
 
@@ -18,8 +21,7 @@ const LIMIT: Duration = Duration::from_secs(1);
 const SKEW: Duration = Duration::from_secs(2);
 /// In seconds. A replica that lags more lacks the latest locks.
 const LAG: u64 = 2;
-const REFUSALS: &str = "Until then, calls with on_interrupted = \"refuse\" fail, unless their manager \
-                        has check_durability(false)";
+const SHOW: &str = "Ask your provider to show it";
 /// How many times the round trip is measured.
 const PINGS: u32 = 5;
 
@@ -27,15 +29,18 @@ const PINGS: u32 = 5;
 pub(super) async fn collect(connection: &Connection, listing: &Listing) -> ServerInfo {
     let mut info = ServerInfo::of(connection.address());
     if connection.has_strict_proxy().await != Some(false) {
-        let result = "version, memory, replicas, clock and keys can't be read: a second connection got no reply to INFO; run this against \
-                      the server behind the proxy";
+        let result = format!(
+            "version, memory, replicas, clock and keys can't be read: a second connection got no \
+             reply to INFO; run this against the server behind the proxy, or use a proxy that \
+             passes INFO on. {REFUSALS}"
+        );
         info.add("server", Unknown, result);
         rights(&mut info, connection);
         return info;
     }
     match read_info(connection).await {
         Ok(text) => add_info(&mut info, &text),
-        Err(message) => info.add("server", Unknown, message),
+        Err(message) => info.add("server", Unknown, format!("{message}. {REFUSALS}")),
     }
     rights(&mut info, connection);
     clock(&mut info, connection).await;
@@ -122,48 +127,98 @@ fn add_info(info: &mut ServerInfo, text: &str) {
              maxmemory, or free some memory"
         ))
     });
-    let evicts = evicts.map(|evicts| Finding::other(format!("{evicts}. {REFUSALS}")));
-    add("memory", MEMORY, (evicts.or(full).as_ref(), Warning), usage);
-    match field("aof_enabled") {
-        "" => info.add("persistence", Unknown, "INFO doesn't show aof_enabled"),
-        enabled => persistence(
-            info,
-            enabled == "1",
-            field("rdb_last_bgsave_status"),
-            field("aof_last_write_status"),
-        ),
+    let Some(verdict) = Verdict::read(text, None) else {
+        return info.add("persistence", Unknown, "the server is loading its data");
+    };
+    let evicts = verdict.evicting_policy().map(|policy| {
+        let risk = match evicts {
+            Some(evicts) => evicts.to_string(),
+            None => format!("maxmemory-policy {policy} evicts keys once the server has a limit"),
+        };
+        Finding::other(format!(
+            "{risk}; {STOP_EVICTION}, and then change the configuration file. {REFUSALS}"
+        ))
+    });
+    match unchecked(MEMORY) {
+        Some(hidden) => info.add("memory", Unknown, format!("{hidden}. {SHOW}. {REFUSALS}")),
+        None => add("memory", MEMORY, (evicts.or(full).as_ref(), Warning), usage),
     }
+    let (state, result) = describe_persistence(text, verdict.file);
+    info.add("persistence", state, result);
     replicas(info, text, field("connected_slaves"));
 }
 
-fn persistence(info: &mut ServerInfo, append_only: bool, saved: &str, appended: &str) {
-    if append_only && appended == "ok" {
-        info.add("persistence", Good, "append-only file");
-    } else if append_only && appended.is_empty() {
-        info.add(
-            "persistence",
-            Unknown,
-            "INFO doesn't show aof_last_write_status",
-        );
-    } else if append_only {
-        info.add(
-            "persistence",
-            Bad,
-            format!("the append-only file can't be written: {appended}"),
-        );
-    } else {
-        info.add(
-            "persistence",
+fn describe_persistence(text: &str, file: Option<File>) -> (CheckState, String) {
+    let field = |name| super::info::field(text, name);
+    match (file, field("aof_last_write_status")) {
+        (Some(File::Missing), _) => (
             Warning,
             format!(
-                "no append-only file (last snapshot: {saved}); the server loses its locks when it \
+                "no append-only file (last snapshot: {}); the server loses its locks when it \
                  restarts, so two calls may run at the same time. It also loses the results and \
                  marks of `once` since its last snapshot, so a retry may pay again. To keep them, \
-                 run CONFIG SET appendonly yes, and for payments CONFIG SET appendfsync always, \
-                 and then add those settings to the configuration file (changing only the file \
-                 can lose all data at the next restart). {REFUSALS}"
+                 {TURN_ON}, and for payments CONFIG SET appendfsync always. Then {WAIT}. {REFUSALS}",
+                field("rdb_last_bgsave_status").unwrap_or_default()
             ),
-        );
+        ),
+        (_, Some(status)) if status != "ok" => (
+            Bad,
+            format!("the append-only file can't be written: {status}"),
+        ),
+        (None, _) => (
+            Unknown,
+            format!(
+                "INFO doesn't show aof_enabled, or the state of its rewrite. {SHOW}. {REFUSALS}"
+            ),
+        ),
+        (Some(File::Unfinished), _) => (
+            Warning,
+            format!("the append-only file isn't finished; {WAIT}. {REFUSALS}. {RETRY_REWRITE}"),
+        ),
+        (Some(File::Finished), Some(_)) => (Good, "append-only file".to_owned()),
+        (Some(File::Finished), None) => (
+            Unknown,
+            "INFO doesn't show aof_last_write_status".to_owned(),
+        ),
+    }
+}
+
+/// Adds a warning if the default user may not write a lock's keys. Some versions check that user's
+/// permissions when they load the append-only file. Only Redis 7.0 and later know `ACL DRYRUN`.
+pub(super) async fn check_default_user(
+    info: &mut ServerInfo,
+    connection: &Connection,
+    record: &str,
+) {
+    if connection.has_strict_proxy().await != Some(false) {
+        return;
+    }
+    let [record, queue, ..] = keys::of(record);
+    let writes: [&[&str]; 7] = [
+        &["SET", &record, "1"],
+        &["DEL", &record],
+        &["PEXPIREAT", &record, "1"],
+        &["ZADD", &queue, "1", "1"],
+        &["ZREM", &queue, "1"],
+        &["HSET", &queue, "1", "1"],
+        &["HDEL", &queue, "1"],
+    ];
+    for write in writes {
+        let mut dry_run = redis::cmd("ACL");
+        dry_run.arg("DRYRUN").arg("default").arg(write);
+        match connection.within(LIMIT, connection.send(&dry_run)).await {
+            Some(Ok(Value::Okay)) => {}
+            Some(Ok(_)) => {
+                let result = "the user `default` may not write the locks' keys. Redis 7.0 and some \
+                              other versions check that user's permissions when they load the \
+                              append-only file, so a restart drops locks and results, and a retry \
+                              pays again. On each master and replica, give it `~* &* +@all`, and \
+                              keep it `off` so that nobody can log in with it";
+                return info.add("default user", Warning, result);
+            }
+            // This user may not ask, or the server can't tell.
+            Some(Err(_)) | None => return,
+        }
     }
 }
 
@@ -274,7 +329,6 @@ fn micros(time: &Value) -> Option<u64> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::backend::CheckState;
 
     fn state(text: &str, topic: &str) -> CheckState {
         let mut info = ServerInfo::of("here");
@@ -308,6 +362,7 @@ mod tests {
             (99, "noeviction", Warning),
             (99, "allkeys-lru", Warning),
             (100, "noeviction", Good),
+            (0, "volatile-lru", Warning),
         ] {
             let text =
                 format!("used_memory:100\r\nmaxmemory:{limit}\r\nmaxmemory_policy:{policy}\r\n");
@@ -330,7 +385,7 @@ mod tests {
         );
         assert_eq!(
             state(
-                "aof_enabled:1\r\naof_last_write_status:ok\r\n",
+                "aof_enabled:1\r\naof_base_size:9\r\naof_last_write_status:ok\r\n",
                 "persistence"
             ),
             CheckState::Good

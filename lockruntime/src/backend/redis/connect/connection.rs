@@ -182,6 +182,11 @@ impl Connection {
         self.proxy.find().await
     }
 
+    /// Like [`has_strict_proxy`](Self::has_strict_proxy), but never relies on an earlier `true`.
+    pub(in crate::backend::redis) async fn confirm_strict_proxy(&self) -> Option<bool> {
+        self.proxy.confirm().await
+    }
+
     /// Ends a runtime's connection on which a request was given up, unless others get replies.
     pub(in crate::backend::redis) fn timed_out(&self) {
         if self.liveness.silence.lasts(SHORT_SILENCE_LIMIT) {

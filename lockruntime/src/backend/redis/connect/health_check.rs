@@ -13,11 +13,20 @@ const LIMIT: Duration = Duration::from_secs(1);
 
 /// Reads `INFO`, and adds what was found while connecting. `None` if there is no reply.
 pub(super) async fn query(connection: &Connection) -> Option<Health> {
+    query_with_text(connection).await.map(|(health, _)| health)
+}
+
+/// Like [`query`], but also returns the reply, which is empty if the command is refused.
+pub(super) async fn query_with_text(connection: &Connection) -> Option<(Health, String)> {
     let mut health = Health::new();
+    let mut text = String::new();
     if connection.has_strict_proxy().await == Some(false) {
         let info = redis::cmd("INFO");
         match connection.within(LIMIT, connection.send(&info)).await? {
-            Ok(text) => health = info::read(&String::from_redis_value(text).ok()?),
+            Ok(reply) => {
+                text = String::from_redis_value(reply).ok()?;
+                health = info::read(&text);
+            }
             Err(error) if server_error::kind_of(&error) == BackendErrorKind::Permission => {
                 let right = "+info".to_owned();
                 health.findings.push(Finding::Unchecked { right });
@@ -38,5 +47,5 @@ pub(super) async fn query(connection: &Connection) -> Option<Health> {
             health.findings.push(finding.clone());
         }
     }
-    Some(health)
+    Some((health, text))
 }

@@ -37,14 +37,26 @@ impl StrictProxy {
         let Some(endpoint) = &self.suspected else {
             return Some(false);
         };
-        let trial = || async {
-            let (mut connection, _) = endpoint.connect().await.map_err(drop)?;
-            let mut info = redis::cmd("INFO");
-            // an error of the server is a reply too
-            let reply = connection.send_packed_command(info.arg("server")).await;
-            Ok::<_, ()>(reply.is_err())
-        };
-        let found = clock::within(LIMIT, self.found.get_or_try_init(trial)).await;
+        let found = clock::within(LIMIT, self.found.get_or_try_init(|| try_info(endpoint))).await;
         found?.ok().copied()
     }
+
+    /// Like [`find`](Self::find), but repeats a trial that has found a proxy, because one broken
+    /// connection looks the same.
+    pub(super) async fn confirm(&self) -> Option<bool> {
+        if !self.find().await? {
+            return Some(false);
+        }
+        let trial = try_info(self.suspected.as_ref()?);
+        clock::within(LIMIT, trial).await?.ok()
+    }
+}
+
+/// Whether `INFO` closes a new connection. Fails if there is none.
+async fn try_info(endpoint: &Endpoint) -> Result<bool, ()> {
+    let (mut connection, _) = endpoint.connect().await.map_err(drop)?;
+    let mut info = redis::cmd("INFO");
+    // an error of the server is a reply too
+    let reply = connection.send_packed_command(info.arg("server")).await;
+    Ok(reply.is_err())
 }

@@ -103,6 +103,35 @@ impl Topology {
         }
     }
 
+    /// Whether the master of this lock is known to keep its data.
+    pub(in crate::backend::redis) fn is_durable(&self, record: &str) -> bool {
+        match self {
+            Self::Single(supervisor) => {
+                let _ = record;
+                supervisor.durability.has_pass()
+            }
+            #[cfg(feature = "cluster")]
+            Self::Cluster(cluster) => (cluster.supervisor_of(slot_of(record)))
+                .is_some_and(|supervisor| supervisor.durability.has_pass()),
+        }
+    }
+
+    /// Waits for the verdict on the master of this lock, for as long as that takes.
+    pub(in crate::backend::redis) async fn await_durability(
+        &self,
+        record: &str,
+    ) -> Result<(), BackendError> {
+        match self {
+            Self::Single(supervisor) => {
+                let _ = record;
+                supervisor.durability.start();
+                supervisor.durability.await_verdict().await
+            }
+            #[cfg(feature = "cluster")]
+            Self::Cluster(cluster) => cluster.await_durability(slot_of(record)).await,
+        }
+    }
+
     /// Keeps the connections open, forever.
     pub(in crate::backend::redis) async fn run(&self, channel: &str, notifier: &Notifier) {
         match self {

@@ -48,6 +48,8 @@ use topology_probe::TopologyProbe;
 const FIRST_PAUSE: Duration = Duration::from_millis(50);
 const LAST_PAUSE: Duration = Duration::from_millis(250);
 const QUIET_PAUSE: Duration = Duration::from_secs(10);
+/// How often a call that waits for a verdict on durability looks whether its master has changed.
+const MASTER_RECHECK: Duration = Duration::from_millis(100);
 /// How often `lockctl` checks whether the first query for the map has finished.
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
 /// How many keys to try to find one in a slot of a given server.
@@ -198,6 +200,31 @@ impl Cluster {
         // fails if `run` has ended, together with the manager
         drop(self.new.send(member.clone()));
         Ok(member.supervisor)
+    }
+
+    pub(super) fn supervisor_of(&self, slot: u16) -> Option<Arc<Supervisor>> {
+        let master = self.slots.borrow().master_of(slot).cloned()?;
+        self.supervisor(&master).ok()
+    }
+
+    /// Waits for the verdict on the slot's master, which may change meanwhile.
+    pub(super) async fn await_durability(&self, slot: u16) -> Result<(), BackendError> {
+        loop {
+            // All masters are asked at once, so that only the first call waits for a round trip.
+            let masters = self.slots.borrow().masters();
+            for supervisor in masters.iter().flat_map(|master| self.supervisor(master)) {
+                supervisor.durability.start();
+            }
+            let verdict = async {
+                match self.supervisor_of(slot) {
+                    Some(supervisor) => supervisor.durability.await_verdict().await,
+                    None => future::pending().await,
+                }
+            };
+            if let Some(verdict) = clock::within(MASTER_RECHECK, verdict).await {
+                return verdict;
+            }
+        }
     }
 
     /// See [`Supervisor::unused_record`].

@@ -20,7 +20,8 @@ use crate::backend::redis::connect::login::Session;
 use crate::backend::redis::connect::strict_proxy::StrictProxy;
 use crate::backend::redis::connect::subscriber::{self, Refused, Subscriber};
 use crate::backend::redis::connect::transport::Transport;
-use crate::backend::redis::{durability, info, reply, rights, server_error};
+use crate::backend::redis::durability::verdict::Verdict;
+use crate::backend::redis::{info, reply, rights, server_error};
 use crate::health::Finding;
 use crate::os::clock::{self, millis_up};
 
@@ -180,8 +181,10 @@ impl Supervisor {
             connection.run = (run, started);
         }
         if rights.replica {
-            let health = health_check::query(&connection).await.unwrap_or_default();
-            let problem = durability::check_replica(&connection).await;
+            let (health, text) = health_check::query_with_text(&connection).await.unzip();
+            // A replica can be promoted, so an operator must learn that calls would fail on it.
+            let problem = text.and_then(|text| Verdict::read(&text, None)?.describe_problem());
+            let health = health.unwrap_or_default();
             return Err(Failure::Replica(Box::new(health), problem));
         }
         Ok(Connected {

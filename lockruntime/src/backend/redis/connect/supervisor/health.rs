@@ -1,12 +1,16 @@
 //! Checks a supervisor's server and its credentials.
 
+use std::pin::pin;
 use std::time::Duration;
+
+use futures_util::future;
 
 use super::{Source, Supervisor};
 use crate::backend::redis::connect::failure::Failure;
 use crate::backend::redis::connect::health_check::query;
 use crate::backend::{BackendError, BackendErrorKind};
 use crate::health::{Finding, Health};
+use crate::os::clock;
 
 impl Supervisor {
     /// Checks the server, after connecting if necessary. A server that can be reached but can't hold locks is a finding, not
@@ -35,6 +39,24 @@ impl Supervisor {
         health.findings.extend(self.credentials_findings());
         health.findings.extend(self.name_state.finding());
         Ok(health)
+    }
+
+    /// Once a call needs a verdict on durability, keeps it fresh forever. Each new connection is
+    /// asked at once.
+    pub(super) async fn monitor_durability(&self) {
+        self.durability.await_start().await;
+        let mut state = self.state.subscribe();
+        loop {
+            let renewing = async {
+                // The connection is dropped before the pause, which would keep it open.
+                let pause = match self.current() {
+                    Some(connection) => self.durability.renew(&connection).await,
+                    None => future::pending().await,
+                };
+                clock::sleep(pause).await;
+            };
+            future::select(pin!(state.changed()), pin!(renewing)).await;
+        }
     }
 
     /// How the server could lose data, if it is a replica.

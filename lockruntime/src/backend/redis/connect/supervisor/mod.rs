@@ -56,6 +56,7 @@ use super::liveness::Liveness;
 use super::watchers::Watchers;
 use super::{health_check, upkeep};
 use crate::backend::patience::MinWait;
+use crate::backend::redis::durability::Monitor;
 use crate::backend::redis::rights;
 use crate::backend::{BackendError, Notifier};
 use crate::health::Finding;
@@ -82,6 +83,7 @@ pub(in crate::backend::redis) struct Supervisor {
     #[cfg(feature = "cluster")]
     cluster_ids: Option<Arc<GroupIds>>,
     name_state: NameState,
+    pub(super) durability: Monitor,
     state: watch::Sender<ConnectionState>,
     watchers: Watchers,
     /// When the server became unreachable, by the boot-time clock in nanoseconds. 0 while it is reachable.
@@ -143,6 +145,7 @@ impl Supervisor {
             #[cfg(feature = "cluster")]
             cluster_ids: None,
             name_state: NameState::default(),
+            durability: Monitor::default(),
             source,
         }
     }
@@ -288,7 +291,13 @@ impl Supervisor {
     pub(in crate::backend::redis) async fn run(&self, channel: &str, notifier: &Notifier) {
         self.channel.get_or_init(|| channel.to_owned());
         let supervising = self.supervise(channel, notifier);
-        future::select(pin!(supervising), pin!(self.source.watch())).await;
+        let watching = self.source.watch();
+        let monitoring = Box::pin(self.monitor_durability());
+        future::select(
+            pin!(supervising),
+            future::select(pin!(watching), monitoring),
+        )
+        .await;
     }
 
     async fn supervise(&self, channel: &str, notifier: &Notifier) {

@@ -1,0 +1,218 @@
+//! Decides from a reply to `INFO` whether a server keeps its data, and says what to do if not.
+//!
+//! `CONFIG SET appendonly yes` shows `aof_enabled:1` at once, but the file only exists when its
+//! first rewrite has ended. `INFO` doesn't tell that rewrite from a later one, so a file counts as
+//! finished if one of these holds:
+//!
+//! 1. No rewrite is running, scheduled or has failed.
+//! 2. It was finished at the last look at this `run_id`. A file that has started empty has the
+//!    size 0 during its first ordinary rewrite too, which must not end a pass.
+//! 3. This is the first look, and `aof_base_size` shows an earlier rewrite or a loaded file. That
+//!    size outlasts `appendonly no`, so it doesn't count once the file was seen to be missing.
+
+use crate::backend::redis::info::field;
+use crate::backend::{BackendError, BackendErrorKind};
+
+/// `lockctl doctor` has this phrase in each line that stops such calls. The runbook quotes it.
+pub(in crate::backend::redis) const REFUSALS: &str = "Until then, calls with on_interrupted = \"refuse\" fail, unless their manager has \
+     check_durability(false)";
+pub(in crate::backend::redis) const TURN_ON: &str = "run CONFIG SET appendonly yes";
+pub(in crate::backend::redis) const WAIT: &str = "wait until INFO persistence shows aof_rewrite_in_progress:0, aof_rewrite_scheduled:0 and \
+     aof_last_bgrewrite_status:ok, and only then change the configuration file, because a restart \
+     with `appendonly yes` and no finished file starts empty";
+pub(in crate::backend::redis) const STOP_EVICTION: &str =
+    "run CONFIG SET maxmemory-policy noeviction";
+pub(in crate::backend::redis) const RETRY_REWRITE: &str =
+    "If the rewrite fails, see the server's log, and run BGREWRITEAOF";
+
+/// The state of a server's append-only file.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(in crate::backend::redis) enum File {
+    Missing,
+    Unfinished,
+    Finished,
+}
+
+/// What one reply to `INFO` proves. `None` stands for something that it doesn't show.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(in crate::backend::redis) struct Verdict {
+    pub(in crate::backend::redis) file: Option<File>,
+    pub(in crate::backend::redis) policy: Option<String>,
+}
+
+impl Verdict {
+    /// `text` is empty if the server refuses `INFO`. `earlier` is from the last look at the same
+    /// `run_id`. There is no verdict while the server loads, because it then shows `aof_enabled:0`.
+    pub(in crate::backend::redis) fn read(text: &str, earlier: Option<File>) -> Option<Self> {
+        let is_loading = |name| field(text, name) == Some("1");
+        if is_loading("loading") || is_loading("async_loading") {
+            return None;
+        }
+        Some(Self {
+            file: read_file(text, earlier),
+            policy: field(text, "maxmemory_policy").map(str::to_owned),
+        })
+    }
+
+    pub(in crate::backend::redis) fn passes(&self) -> bool {
+        self.file == Some(File::Finished) && self.policy.as_deref() == Some("noeviction")
+    }
+
+    /// The policy, if it allows eviction. It counts without a limit too, which can be set any time.
+    pub(in crate::backend::redis) fn evicting_policy(&self) -> Option<&str> {
+        self.policy.as_deref().filter(|name| *name != "noeviction")
+    }
+
+    /// The error for calls on the master at `address`, unless it passes.
+    pub(super) fn to_result(&self, address: &str) -> Result<(), BackendError> {
+        let Some(problem) = self.describe_problem() else {
+            return Ok(());
+        };
+        let kind = if self.only_needs_time() {
+            BackendErrorKind::NotReady
+        } else {
+            BackendErrorKind::Unsupported
+        };
+        let message = format!("Redis at {address} {problem}");
+        Err(BackendError::new(kind, message))
+    }
+
+    fn only_needs_time(&self) -> bool {
+        self.file == Some(File::Unfinished) && self.policy.as_deref() == Some("noeviction")
+    }
+
+    /// Says how the server can lose data, and what to do about it.
+    pub(in crate::backend::redis) fn describe_problem(&self) -> Option<String> {
+        if self.passes() {
+            return None;
+        }
+        let mut causes = Vec::new();
+        let mut steps = Vec::new();
+        if self.file.is_none() || self.policy.is_none() {
+            causes.push("doesn't show both its append-only file and its policy in INFO".to_owned());
+            steps.push("give the user +info, and let any proxy pass that command on");
+        }
+        if let Some(policy) = self.evicting_policy() {
+            causes.push(format!("may evict keys (maxmemory-policy {policy})"));
+            steps.push(STOP_EVICTION);
+        }
+        match self.file {
+            Some(File::Missing) => {
+                causes.push("has no append-only file".to_owned());
+                steps.extend([TURN_ON, WAIT]);
+            }
+            Some(File::Unfinished) => {
+                causes.push("hasn't finished writing its append-only file".to_owned());
+                steps.push(WAIT);
+            }
+            Some(File::Finished) if self.evicting_policy().is_some() => {
+                steps.push("and then change the configuration file");
+            }
+            Some(File::Finished) | None => {}
+        }
+        let rest = if self.only_needs_time() {
+            RETRY_REWRITE
+        } else {
+            "Or move to PostgreSQL, and copy your results by the steps in \
+             `lockruntime::guide::key_changes`, \"A new backend or `app`\". Or, if you accept the \
+             risk or your provider is durable in another way, set check_durability(false) on the \
+             manager's builder"
+        };
+        Some(format!(
+            "{}, so it can lose results, and a retry would pay again. Calls with on_interrupted = \
+             \"refuse\" fail on such a master before their function starts. On each master and \
+             replica, {}. {rest}",
+            causes.join(" and "),
+            steps.join(", ")
+        ))
+    }
+}
+
+fn read_file(text: &str, earlier: Option<File>) -> Option<File> {
+    if field(text, "aof_enabled")? != "1" {
+        return Some(File::Missing);
+    }
+    let base_size = field(text, "aof_base_size").and_then(|size| size.parse::<u64>().ok());
+    let is_known = match earlier {
+        Some(earlier) => earlier == File::Finished,
+        None => base_size.is_some_and(|size| size > 0),
+    };
+    let is_finished = is_known
+        || (field(text, "aof_rewrite_in_progress")? == "0"
+            && field(text, "aof_rewrite_scheduled")? == "0"
+            && field(text, "aof_last_bgrewrite_status")? == "ok");
+    Some(if is_finished {
+        File::Finished
+    } else {
+        File::Unfinished
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::File::{Finished, Missing, Unfinished};
+    use super::*;
+
+    const HEALTHY: &str = "loading:0\r\nmaxmemory:0\r\nmaxmemory_policy:noeviction\r\n\
+        aof_enabled:1\r\naof_rewrite_in_progress:0\r\naof_rewrite_scheduled:0\r\n\
+        aof_last_bgrewrite_status:ok\r\naof_base_size:0\r\n";
+
+    /// The first of two lines with one name counts.
+    fn read(changes: &str, earlier: Option<File>) -> Option<Verdict> {
+        Verdict::read(
+            &format!("{}\n{HEALTHY}", changes.replace(' ', "\n")),
+            earlier,
+        )
+    }
+
+    #[test]
+    fn a_file_is_finished_when_its_first_rewrite_has_ended() {
+        let later_rewrite = "aof_rewrite_in_progress:1 aof_base_size:89";
+        for (changes, earlier, expected) in [
+            ("", None, Finished),
+            ("", Some(Missing), Finished),
+            ("", Some(Unfinished), Finished),
+            ("aof_enabled:0", None, Missing),
+            ("aof_enabled:0", Some(Finished), Missing),
+            ("aof_rewrite_in_progress:1", None, Unfinished),
+            ("aof_rewrite_scheduled:1", None, Unfinished),
+            ("aof_last_bgrewrite_status:err", None, Unfinished),
+            ("aof_rewrite_in_progress:1", Some(Finished), Finished),
+            (later_rewrite, None, Finished),
+            (later_rewrite, Some(Missing), Unfinished),
+            (later_rewrite, Some(Unfinished), Unfinished),
+        ] {
+            let verdict = read(changes, earlier).unwrap();
+            assert_eq!(verdict.file, Some(expected), "{changes} after {earlier:?}");
+            assert_eq!(verdict.passes(), expected == Finished);
+        }
+    }
+
+    #[test]
+    fn a_server_that_loads_gets_no_verdict() {
+        for changes in ["loading:1 aof_enabled:0", "async_loading:1 aof_enabled:0"] {
+            assert_eq!(read(changes, Some(Finished)), None);
+        }
+    }
+
+    #[test]
+    fn what_info_hides_is_refused_with_both_ways_out() {
+        let names = ["maxmemory_policy", "aof_enabled", "aof_rewrite_scheduled"];
+        let texts = names.map(|name| HEALTHY.replace(name, "other"));
+        for text in texts.iter().map(String::as_str).chain([""]) {
+            let verdict = Verdict::read(text, None).unwrap();
+            let error = verdict.to_result("here").unwrap_err();
+            assert_eq!(error.kind(), BackendErrorKind::Unsupported);
+            let advice = error.to_string();
+            assert!(advice.contains("+info") && advice.contains("check_durability(false)"));
+        }
+    }
+
+    #[test]
+    fn the_advice_has_the_wait_between_config_set_and_the_file() {
+        let verdict = read("aof_enabled:0 maxmemory_policy:volatile-lru", None).unwrap();
+        let advice = verdict.describe_problem().unwrap();
+        let steps = [STOP_EVICTION, TURN_ON, "wait until", "configuration file"];
+        assert!(steps.map(|step| advice.find(step).unwrap()).is_sorted());
+    }
+}
