@@ -227,24 +227,45 @@ fn the_variables_of_libpq_demand_encryption_and_a_certificate() {
     let verify = ("PGSSLMODE", "verify-full");
     let root = ("PGSSLROOTCERT", &*ca);
     let without_tls = format!("postgres://app@{}/{DATABASE}", SERVER.address());
-    for (url, variables, works) in [
-        (without_tls.clone(), vec![], true),
-        (without_tls, vec![("PGSSLMODE", "require")], false),
-        (at("anyhow", "localhost", ""), vec![verify], false),
-        (at("anyhow", "localhost", ""), vec![verify, root], true),
-        (at("anyhow", "127.0.0.1", ""), vec![verify, root], false),
+    let binding = ("PGCHANNELBINDING", "require");
+    let anyhow = at("anyhow", "localhost", "");
+    let by_address = at("anyhow", "127.0.0.1", "");
+    for (url, variables, expected) in [
+        (&without_tls, vec![], "ok. 1 passed"),
+        (
+            &without_tls,
+            vec![("PGSSLMODE", "require")],
+            "unset PGSSLMODE",
+        ),
+        (
+            &without_tls,
+            vec![("PGREQUIRESSL", "10")],
+            "check PGREQUIRESSL",
+        ),
+        (&without_tls, vec![binding], "check PGCHANNELBINDING"),
+        (&without_tls, vec![("PGSERVICE", "db")], "PGSERVICE names"),
+        (&anyhow, vec![verify], "check PGSSLMODE"),
+        (&anyhow, vec![verify, root], "ok. 1 passed"),
+        (
+            &anyhow,
+            vec![verify, root, ("PGSSLCRL", "a")],
+            "PGSSLCRL isn't",
+        ),
+        (&by_address, vec![verify, root], "PGSSLMODE, PGSSLROOTCERT"),
     ] {
-        let mut command = std::process::Command::new(std::env::current_exe().unwrap());
-        command.args([
-            "--exact",
-            "backend::logins::lock_with_variables",
-            "--ignored",
-        ]);
-        command
-            .env("URL_WITH_VARIABLES", &url)
-            .envs(variables.clone());
-        let output = command.output().unwrap();
-        assert_eq!(output.status.success(), works, "{url} {variables:?}");
+        let output = std::process::Command::new(std::env::current_exe().unwrap())
+            .args([
+                "--exact",
+                "backend::logins::lock_with_variables",
+                "--ignored",
+            ])
+            .env("URL_WITH_VARIABLES", url)
+            .envs(variables.clone())
+            .env_remove("RUST_TEST_NOCAPTURE")
+            .output()
+            .unwrap();
+        let printed = String::from_utf8_lossy(&output.stdout);
+        assert!(printed.contains(expected), "{variables:?}: {printed}");
     }
 }
 

@@ -5,6 +5,7 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use tokio_postgres::Config;
+use tokio_postgres::config::ChannelBinding;
 
 use super::activity::{self, STILL_HANGS, STILL_WORKING, Silent};
 use super::connection::Connection;
@@ -71,17 +72,22 @@ impl Connector {
         let is_fixed = location.login.get_password().is_some();
         let file = ("password_file", location.password_file.as_deref());
         let source = CredentialsSource::only(is_fixed, file, function)?;
-        let (mode, trust) = tls::trust(&location.tls, certificates)?;
+        let (wishes, trust) = tls::trust(&location.tls, certificates)?;
+        let mut login = location.login.clone();
+        if wishes.channel_binding {
+            login.channel_binding(ChannelBinding::Require);
+        }
         let hosts = location.hosts.iter().cloned();
         let other_hosts = hosts.clone().skip(1).map(|_| location.connect_timeout);
         let answer_life = LONGEST_ANSWER_LIFE.min(LATE_ANSWER_LIFE + other_hosts.sum::<Duration>());
         let resolver = || Resolver::new(location.connect_timeout, answer_life);
-        let servers = hosts.map(|host| Server::new(host, mode, trust.as_ref(), resolver()));
+        let servers =
+            hosts.map(|host| Server::new(host, wishes.clone(), trust.as_ref(), resolver()));
         let servers: Vec<_> = servers.collect::<Result<_, _>>()?;
         Ok(Self {
             name: Vec::from_iter(servers.iter().map(Server::address)).join(","),
             servers,
-            login: location.login.clone(),
+            login,
             supplier: source.map(Supplier::new),
             timeout: location.connect_timeout,
             sets_isolation: AtomicBool::new(false),

@@ -102,16 +102,35 @@ impl Server {
 
     /// The end of a message about a failed request for TLS. It is empty for a remote host, because
     /// that would get the password and the locks unencrypted.
-    pub(super) fn advise_on_local_proxy(&self) -> &'static str {
+    pub(super) fn advise_on_local_proxy(&self) -> String {
         let (asks_for_tls, _) = tls::attempts(self.wishes.mode);
-        if asks_for_tls && self.host.is_loopback() {
-            "; only if this address is a local proxy that encrypts by itself, use sslmode=disable"
-        } else {
-            ""
+        if !asks_for_tls || !self.host.is_loopback() {
+            return String::new();
         }
+        let unset = self.wishes.mode_variable;
+        let unset = unset.map_or_else(String::new, |name| format!("unset {name} and "));
+        format!(
+            "; only if this address is a local proxy that encrypts by itself, {unset}use \
+             sslmode=disable"
+        )
     }
 
     pub(super) async fn log_in(&self, login: &Config) -> Result<Connection, Refusal> {
+        self.negotiate(login).await.map_err(|refusal| {
+            let kind = refusal.error.kind();
+            let may_be_binding = kind == Kind::Permission && self.wishes.channel_binding;
+            if self.wishes.variables.is_empty() || kind != Kind::Tls && !may_be_binding {
+                return refusal;
+            }
+            // The URL alone doesn't explain the failure.
+            let variables = self.wishes.variables.join(", ");
+            let message = format!("{}; besides the URL, check {variables}", refusal.error);
+            let error = BackendError::new(kind, message);
+            Refusal { error, ..refusal }
+        })
+    }
+
+    async fn negotiate(&self, login: &Config) -> Result<Connection, Refusal> {
         if self.host.is_socket() {
             let connection = self.over_socket(login).await?;
             self.note("none, over a Unix socket", None);
@@ -212,7 +231,7 @@ impl Server {
         tls::offer(stream).await.map_err(|error| {
             // Whatever speaks another protocol would also refuse a login without TLS.
             let advice = if error.kind() == io::ErrorKind::InvalidData {
-                ""
+                String::new()
             } else {
                 self.advise_on_local_proxy()
             };
@@ -254,7 +273,7 @@ impl Server {
         let stream = Secured { stream, must_bind };
         if self.wishes.tls_1_3 && !stream.is_tls_1_3() {
             let message = "the server only supports TLS 1.2; raise its ssl_max_protocol_version, \
-                or lower the URL's ssl_min_protocol_version";
+                or lower the client's ssl_min_protocol_version";
             return Err(self.error(Kind::Tls, message).into());
         }
         // so the driver doesn't ask for TLS again

@@ -72,8 +72,7 @@ pub(super) fn instead_of(name: &str) -> Option<&'static str> {
              its CA file"
         }
         "sslcrl" | "sslcrldir" => {
-            "certificate revocation lists aren't checked, so remove the parameter if that is \
-             acceptable"
+            "certificate revocation lists aren't checked, so remove it if that is acceptable"
         }
         "sslidentity" | "sslpassword" => {
             "set sslcert and sslkey to PEM files with the certificate and its unencrypted key"

@@ -18,11 +18,29 @@ use crate::net::tls::{Certificate, Scrutiny, TlsFiles, TlsSettings, Trust};
 
 pub(super) const OTHER_PROTOCOL: &str = "the reply isn't in the PostgreSQL protocol";
 
-/// The protection that a URL asks for.
-#[derive(Clone, Copy)]
+/// The protection that a URL and libpq's variables ask for.
+#[derive(Clone)]
 pub(super) struct Wishes {
     pub(super) mode: SslMode,
     pub(super) tls_1_3: bool,
+    /// Whether a variable requires it. The URL's `channel_binding` is a part of the login.
+    pub(super) channel_binding: bool,
+    /// The variable that asks for TLS even with `sslmode=disable`.
+    pub(super) mode_variable: Option<&'static str>,
+    /// The variables that demand something, for errors.
+    pub(super) variables: Vec<&'static str>,
+}
+
+impl Wishes {
+    pub(super) fn new(mode: SslMode, tls_1_3: bool) -> Self {
+        Self {
+            mode,
+            tls_1_3,
+            channel_binding: false,
+            mode_variable: None,
+            variables: Vec::new(),
+        }
+    }
 }
 
 /// The wishes, and the certificates unless TLS is disabled. `given`: those of the builder.
@@ -48,10 +66,16 @@ pub(super) fn trust(
             "the lock URL's ssl parameter is stricter than its sslmode; remove one of them",
         );
     }
-    let (mode, variable_root) = match given {
-        Some(_) => (mode, None),
-        None => variables::strengthen(url, mode, &variables::read)?,
-    };
+    let mut wishes = Wishes::new(mode, url.tls_1_3);
+    let has_ca = url.root.is_some() || given.is_some_and(|given| given.ca.is_some());
+    let mut variable_root = variables::strengthen(url, has_ca, &mut wishes, &variables::read)?;
+    if given.is_some() && variable_root.take().is_some_and(|root| root != "system") {
+        return wrong(
+            "PGSSLROOTCERT names a CA, but LockManagerBuilder::tls has none; add that CA to its \
+             settings, or unset the variable",
+        );
+    }
+    let mode = wishes.mode;
     let root_name = match variable_root {
         Some(_) => "PGSSLROOTCERT",
         None => "sslrootcert",
@@ -59,10 +83,6 @@ pub(super) fn trust(
     let has_files = has_files || variable_root.is_some();
     let root = variable_root.or_else(|| url.root.clone());
     let of_system = root.as_deref() == Some("system");
-    let wishes = Wishes {
-        mode,
-        tls_1_3: url.tls_1_3,
-    };
     if given.is_some() && (has_files || mode == SslMode::Disable) {
         return wrong(
             "with LockManagerBuilder::tls, the lock URL must not specify certificates or \
@@ -121,7 +141,7 @@ pub(super) async fn offer(stream: &mut TcpStream) -> io::Result<bool> {
 /// A connection whose handshake is done.
 pub(super) struct Secured {
     pub(super) stream: tokio_rustls::client::TlsStream<TcpStream>,
-    /// The URL has `channel_binding=require`. Only then is a certificate of RSA-PSS bound, because older servers fail at that.
+    /// The login requires channel binding. Only then is a certificate of RSA-PSS bound, because older servers fail at that.
     pub(super) must_bind: bool,
 }
 
