@@ -241,3 +241,27 @@ async fn the_error_says_which_part_of_the_return_type_the_json_is() {
     assert!(error.contains("Result<u64, "), "{error}");
     assert!(error.contains("only the T of a Result<T, E>"), "{error}");
 }
+
+#[tokio::test]
+async fn show_and_the_retry_say_that_a_value_is_missing_and_that_its_type_comes_first() {
+    on_each_backend(async |url, locks| {
+        let measure = async |key, rate: f64| {
+            let once = locks.lock(key).once(DAY);
+            let once = once.on_interrupted(lockruntime::OnInterrupted::Run);
+            once.run(async { Ok::<_, ()>(rate) }).await
+        };
+        measure("stored", 1.5).await.unwrap().unwrap();
+        let shown = lockctl(url, &["show", "stored"]).out;
+        assert!(shown.contains("get the stored result"), "{shown}");
+
+        measure("lost", f64::NAN).await.unwrap().unwrap();
+        let shown = lockctl(url, &["show", "lost"]).out;
+        assert!(shown.contains("no value is stored"), "{url}: {shown}");
+        let error = measure("lost", 1.5).await.unwrap_err().to_string();
+        for text in [shown, error] {
+            let (before, _) = text.split_once("--replace").unwrap();
+            assert!(before.contains("correct the type first"), "{text}");
+        }
+    })
+    .await;
+}

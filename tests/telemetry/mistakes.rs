@@ -1,11 +1,14 @@
 //! What the log says when a call is wrong.
 
+use std::collections::BTreeMap;
 use std::io::{BufRead, BufReader};
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use lockruntime::testing::TestLocks;
 use lockruntime::{LockError, LockManager, Redact, distributed_lock};
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
 use tests::server::Settings;
 use tests::{Child, RedisServer, logs};
 
@@ -322,5 +325,50 @@ fn asking_for_a_missing_manager_logs_nothing() {
 fn an_ordinary_call_logs_nothing_at_info() {
     for logger in ["none", "tracing", "log"] {
         assert_eq!(run_first_try(logger, "installed"), ["", ""], "{logger}");
+    }
+}
+
+#[tokio::test]
+async fn the_first_call_warns_with_the_type_of_a_value_that_no_retry_gets() {
+    #[derive(Serialize, Deserialize)]
+    struct Faithful(String);
+    #[derive(Serialize, Deserialize)]
+    struct Oversized(String);
+    #[derive(Serialize, Deserialize)]
+    struct TupleKeys(BTreeMap<(u8, u8), u8>);
+    #[derive(Serialize, Deserialize)]
+    struct Forgetful {
+        #[serde(skip_deserializing)]
+        secret: String,
+    }
+    #[derive(Serialize, Deserialize)]
+    struct Unreadable {
+        #[serde(skip_serializing)]
+        _secret: String,
+    }
+
+    async fn warnings<T: Serialize + DeserializeOwned>(value: T) -> Vec<String> {
+        let locks = LockManager::memory();
+        let once = locks.lock("value").once(HOUR);
+        let once = once.on_interrupted(lockruntime::OnInterrupted::Run);
+        let done = once.run(async { Ok::<_, ()>(value) }).await;
+        assert!(matches!(done, Ok(Ok(_))));
+        logs::warnings_about(&[std::any::type_name::<T>()])
+    }
+
+    logs::listen();
+    let secret = || "a-secret".to_owned();
+    assert_eq!(warnings(Faithful(secret())).await, [""; 0]);
+    let pairs = BTreeMap::from([((1, 2), 3)]);
+    for (lines, cause) in [
+        (warnings(Oversized("x".repeat(300_000))).await, "larger"),
+        (warnings(TupleKeys(pairs)).await, "can't represent"),
+        (warnings(Forgetful { secret: secret() }).await, "another"),
+        (warnings(Unreadable { _secret: secret() }).await, "own JSON"),
+    ] {
+        let [line] = &lines[..] else {
+            panic!("{cause}: {lines:#?}")
+        };
+        assert!(line.contains(cause) && !line.contains("a-secret"), "{line}");
     }
 }

@@ -19,7 +19,12 @@ pub(super) struct Digest {
 
 impl Digest {
     pub(super) fn of<T: Serialize + ?Sized>(value: &T) -> Result<Self> {
-        value.serialize(Digester)
+        Digester::Exact.digest(value)
+    }
+
+    /// Ignores the order within each text too, because a set or a map can be written as one text.
+    pub(super) fn of_unordered<T: Serialize + ?Sized>(value: &T) -> Result<Self> {
+        Digester::Unordered.digest(value)
     }
 
     fn new(content: impl Hash) -> Self {
@@ -51,7 +56,29 @@ fn hash(content: impl Hash) -> u64 {
     hasher.finish()
 }
 
-struct Digester;
+/// Whether the order of a text's bytes counts.
+#[derive(Clone, Copy)]
+enum Digester {
+    Exact,
+    Unordered,
+}
+
+impl Digester {
+    fn digest<T: Serialize + ?Sized>(self, value: &T) -> Result<Digest> {
+        value.serialize(self)
+    }
+
+    fn digest_bytes(self, kind: u8, bytes: &[u8]) -> Digest {
+        match self {
+            Self::Exact => Digest::new((kind, bytes)),
+            Self::Unordered => {
+                let mut sorted = bytes.to_vec();
+                sorted.sort_unstable();
+                Digest::new((kind, sorted))
+            }
+        }
+    }
+}
 
 macro_rules! integers {
     ($($method:ident($integer:ty))*) => {
@@ -66,7 +93,7 @@ macro_rules! compounds {
         $(type $kind = Parts;
 
         fn $method(self, $($name: $argument),*) -> Result<Parts> {
-            Ok(Parts { whole: Digest::new($label), place: 0 })
+            Ok(Parts { digester: self, whole: Digest::new($label), place: 0 })
         })*
     };
 }
@@ -120,11 +147,11 @@ impl Serializer for Digester {
     }
 
     fn serialize_str(self, text: &str) -> Result<Digest> {
-        Ok(Digest::new(text))
+        Ok(self.digest_bytes(b'"', text.as_bytes()))
     }
 
     fn serialize_bytes(self, bytes: &[u8]) -> Result<Digest> {
-        Ok(Digest::new(bytes))
+        Ok(self.digest_bytes(b'b', bytes))
     }
 
     fn serialize_none(self) -> Result<Digest> {
@@ -132,7 +159,7 @@ impl Serializer for Digester {
     }
 
     fn serialize_some<T: Serialize + ?Sized>(self, value: &T) -> Result<Digest> {
-        let mut digest = Digest::of(value)?.inside(b'S');
+        let mut digest = self.digest(value)?.inside(b'S');
         digest.hidden += usize::from(digest.is_null);
         Ok(digest)
     }
@@ -154,7 +181,7 @@ impl Serializer for Digester {
         name: &str,
         value: &T,
     ) -> Result<Digest> {
-        Ok(Digest::of(value)?.inside(name))
+        Ok(self.digest(value)?.inside(name))
     }
 
     fn serialize_newtype_variant<T: Serialize + ?Sized>(
@@ -166,13 +193,14 @@ impl Serializer for Digester {
     ) -> Result<Digest> {
         Ok(Digest {
             is_null: false,
-            ..Digest::of(value)?.inside((name, index))
+            ..self.digest(value)?.inside((name, index))
         })
     }
 }
 
 /// Adds up the hashes of a value's parts, so that their order doesn't count.
 struct Parts {
+    digester: Digester,
     whole: Digest,
     /// The position in a tuple, or the hash of a map's last key.
     place: u64,
@@ -210,7 +238,7 @@ macro_rules! tuples {
         parts! { $kind,
             fn $method<T: Serialize + ?Sized>(&mut self, part: &T) -> Result<()> {
                 self.place += 1;
-                self.add(Digest::of(part)?.inside(self.place));
+                self.add(self.digester.digest(part)?.inside(self.place));
                 Ok(())
             }
         }
@@ -221,7 +249,7 @@ macro_rules! structs {
     ($($kind:ident)*) => {$(
         parts! { $kind,
             fn serialize_field<T: Serialize + ?Sized>(&mut self, name: &'static str, part: &T) -> Result<()> {
-                self.add(Digest::of(part)?.inside(name));
+                self.add(self.digester.digest(part)?.inside(name));
                 Ok(())
             }
         }
@@ -236,18 +264,18 @@ tuples! {
 structs! { SerializeStruct SerializeStructVariant }
 parts! { SerializeSeq,
     fn serialize_element<T: Serialize + ?Sized>(&mut self, part: &T) -> Result<()> {
-        self.add(Digest::of(part)?);
+        self.add(self.digester.digest(part)?);
         Ok(())
     }
 }
 parts! { SerializeMap,
     fn serialize_key<T: Serialize + ?Sized>(&mut self, key: &T) -> Result<()> {
-        self.place = Digest::of(key)?.hash;
+        self.place = self.digester.digest(key)?.hash;
         Ok(())
     }
 
     fn serialize_value<T: Serialize + ?Sized>(&mut self, part: &T) -> Result<()> {
-        self.add(Digest::of(part)?.inside(self.place));
+        self.add(self.digester.digest(part)?.inside(self.place));
         Ok(())
     }
 }

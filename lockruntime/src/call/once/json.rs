@@ -2,10 +2,13 @@
 //!
 //! A value can change on its way through JSON, which has one `null` for `None`, `Some(None)`,
 //! `Some(())` and numbers that aren't finite. Its type can also drop a field when it is read. So
-//! [`write`] reads the value back, and refuses it unless the copy has the same [`Digest`].
+//! [`write`] reads the value back, and refuses it unless the copy [is the same](is_same).
 //!
 //! `Some(())` is the usual value with `mode = "skip"`, so a value that is `null` as a whole is kept: it has one space in front for each
 //! `Some`. That is still valid JSON, so a reader that ignores the spaces gets `null`.
+
+use std::any::type_name;
+use std::mem::discriminant;
 
 use serde::de::{Deserialize, DeserializeOwned, Deserializer, Visitor};
 use serde::ser::{Error as _, Serialize};
@@ -13,31 +16,85 @@ use serde_json::{Error, Result};
 
 use super::digest::Digest;
 use crate::stored::LARGEST_VALUE;
+use crate::telemetry;
 
+/// A set of two members has the same order in this many copies once in 2⁶⁴ calls.
+const COPIES: usize = 64;
+
+/// Warns if a retry won't get the value, because only this call knows its type and the cause.
 pub(super) fn write<T: Serialize + DeserializeOwned>(value: &T) -> Result<Vec<u8>> {
-    let (json, digest) = serialize(value)?;
+    // Without serde's message, which may contain personal data.
+    let warn = |cause: &str| warn_of_lost_value(type_name::<T>(), cause);
+    let (json, digest) = serialize(value).inspect_err(|_| {
+        warn("JSON can't represent it, as with a map whose keys are tuples; change the type");
+    })?;
     // Such a value isn't stored anyway.
     if json.len() > LARGEST_VALUE {
+        warn("its JSON is larger than 256 KiB; return a part of it, such as an id");
         return Ok(json);
     }
-    let is_faithful = match read::<T>(&json) {
-        Ok(copy) => Digest::of(&copy)? == digest,
+    match read::<T>(&json) {
+        Ok(copy) if is_same(value, digest, &copy, &json, read) => Ok(json),
         // Replays fail until a deploy corrects the type, which can then read this JSON.
-        Err(_) => digest.hidden == 0,
-    };
-    if !is_faithful {
-        return Err(Error::custom(
-            "this value can't be represented unambiguously in JSON, so it reads back as another",
-        ));
+        Err(_) if digest.hidden == 0 => {
+            warn("that type can't read its own JSON; the JSON is stored, so correct the type");
+            Ok(json)
+        }
+        Ok(_) | Err(_) => {
+            let cause = "it reads back from JSON as another value, as with a NaN, \
+                         `#[serde(skip_deserializing)]` or `untagged` variants of one shape; return \
+                         a type that reads all that it writes";
+            warn(cause);
+            Err(Error::custom(cause))
+        }
     }
-    Ok(json)
+}
+
+pub(crate) fn warn_of_lost_value(type_name: &str, cause: &str) {
+    telemetry::advise(&format!(
+        "a function with `once` has succeeded, but a retry gets `NoResult` instead of its \
+         {type_name}, because {cause}"
+    ));
 }
 
 /// The JSON of a value that may contain references, if [`read_without_lending`] returns it unchanged.
 pub(super) fn write_if_readable<T: Serialize + Deserialize<'static>>(value: &T) -> Option<Vec<u8>> {
     let (json, digest) = serialize(value).ok()?;
     let copy: T = read_without_lending(&json).ok()?;
-    (Digest::of(&copy).ok()? == digest).then_some(json)
+    is_same(value, digest, &copy, &json, read_without_lending).then_some(json)
+}
+
+/// Whether `copy`, which `read` has made from `json`, is the `value` with this `digest`.
+fn is_same<T: Serialize>(
+    value: &T,
+    digest: Digest,
+    copy: &T,
+    json: &[u8],
+    read: fn(&[u8]) -> Result<T>,
+) -> bool {
+    // The variants of an untagged enum can serialize alike. A `Cow` always reads back as owned.
+    if discriminant(value) != discriminant(copy) && !is_cow::<T>() {
+        return false;
+    }
+    let Ok(of_copy) = Digest::of(copy) else {
+        return false;
+    };
+    if of_copy == digest {
+        return true;
+    }
+    if Digest::of_unordered(value).ok() != Digest::of_unordered(copy).ok() {
+        return false;
+    }
+    // Only the order within a text has changed. A set's order settles after one reading, or is
+    // random in each. A date whose day and month change places does neither.
+    let digest_of = |json: &[u8]| Digest::of(&read(json).ok()?).ok();
+    let has_settled = serialize(copy).is_ok_and(|(json, _)| digest_of(&json) == Some(of_copy));
+    has_settled || (0..COPIES).any(|_| digest_of(json).is_some_and(|other| other != of_copy))
+}
+
+fn is_cow<T>() -> bool {
+    let name = |full: &'static str| full.split('<').next();
+    name(type_name::<T>()) == name(type_name::<std::borrow::Cow<'_, str>>())
 }
 
 fn serialize<T: Serialize>(value: &T) -> Result<(Vec<u8>, Digest)> {
@@ -191,6 +248,90 @@ mod tests {
         }
         assert!(write(&Booking::Charge(Charge(1))).is_ok());
         assert!(write(&Booking::Refund(Refund(1))).is_err());
+    }
+
+    #[test]
+    fn an_untagged_variant_with_the_shape_of_an_earlier_one_is_refused() {
+        #[derive(Debug, PartialEq, Serialize, Deserialize)]
+        #[serde(untagged)]
+        enum Outcome {
+            Paid(String),
+            Declined(String),
+            Charged { id: u32 },
+            Refunded { id: u32 },
+        }
+        comes_back(&Outcome::Paid("r-1".to_owned()));
+        comes_back(&Outcome::Charged { id: 1 });
+        for twin in [Outcome::Declined("r-1".into()), Outcome::Refunded { id: 1 }] {
+            assert!(write(&twin).is_err() && write_if_readable(&twin).is_none());
+        }
+    }
+
+    #[test]
+    fn a_borrowed_cow_comes_back() {
+        comes_back(&std::borrow::Cow::Borrowed("paid"));
+    }
+
+    /// Defines a type that is written as one text.
+    macro_rules! as_text {
+        ($name:ident($inner:ty), $write:expr, $read:expr) => {
+            #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+            #[serde(into = "String", from = "String")]
+            struct $name($inner);
+
+            impl From<$name> for String {
+                fn from(value: $name) -> Self {
+                    let write: fn($inner) -> Self = $write;
+                    write(value.0)
+                }
+            }
+
+            impl From<String> for $name {
+                fn from(text: String) -> Self {
+                    let read: fn(&str) -> $inner = $read;
+                    Self(read(&text))
+                }
+            }
+        };
+    }
+
+    as_text!(
+        Scopes(HashSet<String>),
+        |set| Vec::from_iter(set).join(" "),
+        |text| text.split_whitespace().map(String::from).collect()
+    );
+
+    #[test]
+    fn a_set_or_map_that_is_written_as_one_text_comes_back() {
+        as_text!(
+            Embedded(HashMap<String, u32>),
+            |map| serde_json::to_string(&map).unwrap(),
+            |text| serde_json::from_str(text).unwrap()
+        );
+        as_text!(Flags(Vec<char>), String::from_iter, |text| {
+            Vec::from_iter(std::collections::BTreeSet::from_iter(text.chars()))
+        });
+        assert!(write(&Flags(vec!['w', 'r'])).is_ok());
+        for count in [0, 1, 2, 3, 6, 500] {
+            for _ in 0..20 {
+                let words = (0..count).map(|number| format!("s{number}"));
+                comes_back(&Scopes(words.clone().collect()));
+                comes_back(&vec![Embedded(words.zip(0..).collect())]);
+            }
+        }
+    }
+
+    #[test]
+    fn a_text_that_changes_when_it_is_read_is_refused() {
+        as_text!(Date([u8; 2]), |[a, b]| format!("{a}/{b}"), |text| {
+            let (month, day) = text.split_once('/').unwrap();
+            [day.parse().unwrap(), month.parse().unwrap()]
+        });
+        as_text!(Code(String), |text| text, str::to_lowercase);
+        assert!(write(&Date([1, 2])).is_err());
+        assert!(write(&Code("Ab".to_owned())).is_err());
+        let scopes = Scopes((0..9).map(|number| number.to_string()).collect());
+        assert!(write(&(scopes, Model { id: 7, cents: 1 })).is_err());
     }
 
     #[test]

@@ -17,7 +17,7 @@ pub(crate) use attempt::Attempt;
 pub(crate) use attempt::Responded;
 pub use effect::{StartedEffect, start_effect};
 #[cfg(any(feature = "actix", feature = "axum"))]
-pub(crate) use json::read_without_lending;
+pub(crate) use json::{read_without_lending, warn_of_lost_value};
 pub use opaque::*;
 pub use output::*;
 
@@ -66,8 +66,10 @@ pub(crate) fn replay<R>(format: Format<R>, error: LockError) -> Result<R, LockEr
     // With `copy_results`, a call can't tell the backend's copy from a value that is only there.
     let reason = if value.is_replaceable {
         format!(
-            "{cause}. Unless another function shares this key, or this one has `transaction`, you \
-             can correct the value: lockctl resolve KEY --done JSON --replace, with this \
+            "{cause}. If the type doesn't read back all that it writes, correct the type first, or \
+             calls would get a changed value; the first call's log has a warning then. Unless \
+             another function shares this key, or this one has `transaction`, you \
+             can then correct the value: lockctl resolve KEY --done JSON --replace, with this \
              service's --app and --env. The JSON is only the T of a Result<T, E> or Json<T>, and \
              lockctl resolve --help has the other types"
         )

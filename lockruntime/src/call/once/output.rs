@@ -45,7 +45,7 @@ pub trait OnceOutput<Kind = Value<Plain>>: Sized {
 ///
 /// The first call reads the value's JSON back. If that gives another value, as with a
 /// `#[serde(skip_deserializing)]` field, only the success is stored, and later calls return
-/// [`NoResult`](crate::LockError::NoResult).
+/// [`NoResult`](crate::LockError::NoResult). The first call then logs a warning.
 #[cfg_attr(
     not(feature = "axum"),
     diagnostic::on_unimplemented(

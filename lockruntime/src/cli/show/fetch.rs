@@ -1,20 +1,23 @@
 //! Reads what the backend and the database know about one key.
 
+use std::sync::Arc;
 use std::time::Duration;
 
-use crate::backend::{InterruptedKey, Snapshot};
+use crate::backend::{InterruptedKey, Replaced, Snapshot};
 use crate::cli::database::Connection;
 use crate::cli::table_lock::TableLock;
 use crate::cli::transactions::{self, Transaction};
 use crate::cli::{NO_REPLY, NOT_HELD, SUCCESS, Stop};
 use crate::manager::LockManager;
 use crate::schema::row::RowId;
-use crate::stored::{self, StoredResult};
+use crate::stored::{self, StoredResult, StoredValue};
 
 pub(super) struct KeyState {
     pub(super) snapshot: Snapshot,
     /// The remaining TTL of the key's result or claim.
     pub(super) result: Option<Duration>,
+    /// Whether the result is known to be a success without a value.
+    pub(super) lacks_value: bool,
     /// The mark of an interrupted attempt.
     pub(super) mark: Option<InterruptedKey>,
     pub(super) database: InDatabase,
@@ -34,10 +37,21 @@ impl KeyState {
         let committed = database.committed.as_ref().map(|row| row.keep);
         let stored_key = locks.stored_key_as_listed(key).await?;
         let result = locks.result_ttl(stored_key.clone()).await?;
+        let text = match &database.committed {
+            Some(row) => Some(Arc::clone(&row.text)),
+            None if result.is_none() => None,
+            // A quorum, a held key or a missing permission only costs this detail.
+            None => match locks.read_result(&stored_key).await {
+                Ok(Replaced::Kept(text)) => Some(text),
+                Ok(_) | Err(_) => None,
+            },
+        };
+        let value = text.and_then(StoredValue::parse);
         let mark = locks.mark(stored_key).await?;
         Ok(Self {
             snapshot,
             result: result.max(committed),
+            lacks_value: value.is_some_and(|value| value.json().is_none()),
             mark: mark.map(|left| InterruptedKey::new(key, left)),
             database,
         })

@@ -108,19 +108,28 @@ pub(super) fn write_summary(
             time(left),
         )?;
     } else if let Some(left) = state.result {
-        writeln!(
-            screen.out,
-            "\nThe function has succeeded. Calls with `once` get the stored result for another \
-             {}.",
-            time(left),
-        )?;
+        let left = time(left);
+        if state.lacks_value {
+            writeln!(
+                screen.out,
+                "\nThe function has succeeded, but no value is stored. For another {left}, calls \
+                 with `once` don't run, and get `NoResult`."
+            )?;
+        } else {
+            writeln!(
+                screen.out,
+                "\nThe function has succeeded. Calls with `once` get the stored result for another \
+                 {left}, or `NoResult` if their type can't read it."
+            )?;
+        }
         if state.database.committed.is_none() && !is_layer_key(key) {
             let replace = screen
                 .advice
                 .command("resolve", key, " --done JSON --replace");
             writeln!(
                 screen.out,
-                "To correct that function's value, unless it has `transaction`: {replace}"
+                "If its type doesn't read back all that it writes, correct the type first.\nTo \
+                 correct that function's value, unless it has `transaction`: {replace}"
             )?;
         }
         writeln!(

@@ -78,9 +78,11 @@ fn write_response(recorded: Option<&Recorded>) -> Written {
     match recorded {
         Some(Recorded::NotFinal) => None,
         Some(Recorded::Whole(stored)) => Some(serde_json::to_vec(&**stored)),
-        Some(Recorded::Incomplete) | None => Some(Err(Error::custom(
-            "the response body wasn't read completely",
-        ))),
+        Some(Recorded::Incomplete) | None => {
+            let cause = "the body was larger than 256 KiB, broke off or didn't end in time";
+            crate::call::once::warn_of_lost_value("response", cause);
+            Some(Err(Error::custom(cause)))
+        }
     }
 }
 
