@@ -39,7 +39,7 @@ fn advised(printed: &str) -> &str {
 
 fn manager(url: &str, app: &str) -> LockManager {
     LockManager::builder()
-        .url(url)
+        .url(&tests::server::unnamed(url))
         .app(app)
         .environment("prod")
         .build()

@@ -115,7 +115,8 @@ async fn a_key_is_found_as_it_is_listed() {
 #[tokio::test]
 async fn locks_of_another_system_are_hinted_at() {
     let server = RedisServer::start();
-    let builder = server.manager_builder().app("payments").environment("eu");
+    let url = format!("redis://{}?app=payments&env=eu", server.address());
+    let builder = server.manager_builder().url(&url);
     let locks = builder.build().unwrap();
     let guard = locks.lock("boleto:42").acquire().await.unwrap();
     let hint = |verb, key| format!(": {} {verb} {key}\n", advised(&server, "payments", "eu"));

@@ -10,7 +10,7 @@ use crate::copying::{bare, count_writes, store};
 use crate::interrupt;
 
 fn manager(url: &str, app: &str, environment: &str) -> LockManager {
-    let builder = tests::server::manager_builder(url)
+    let builder = tests::server::manager_builder(&tests::server::unnamed(url))
         .app(app)
         .environment(environment);
     builder.lease(crate::DAY).build().unwrap()

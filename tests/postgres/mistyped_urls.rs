@@ -269,7 +269,6 @@ async fn passwords_options_paths_and_unused_values_may_contain_a_password_parame
         format!("{url}?password_file={}", file.display()),
         format!("{url}?sslmode=disable&sslrootcert=/missing;password=b"),
         format!("{url};password=b?dbname={DATABASE}"),
-        format!("{url}?app=overridden;password=b"),
         format!("redis+unix://{}", socket.display()),
     ] {
         let locks = LockManager::builder()

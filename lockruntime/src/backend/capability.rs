@@ -1,5 +1,6 @@
 //! What a backend can do.
 
+use std::hash::{DefaultHasher, Hash, Hasher};
 use std::time::Duration;
 
 use crate::options::LONGEST_LEASE;
@@ -23,6 +24,27 @@ pub struct Capabilities {
     pub marks: bool,
     /// The longest possible lease. 24 h by default, which is also the maximum.
     pub longest_lease: Duration,
+    /// These travel here, because even a user's wrapper of a backend forwards its capabilities.
+    pub(crate) url_names: UrlNames,
+}
+
+/// The `app` and `env` in the URL of `backend_from_url`.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct UrlNames {
+    pub(crate) app: Option<NameHash>,
+    pub(crate) environment: Option<NameHash>,
+}
+
+/// Stands for a name, because [`Capabilities`] is `Copy`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct NameHash(u64);
+
+impl NameHash {
+    pub(crate) fn of(name: &str) -> Self {
+        let mut hasher = DefaultHasher::new();
+        name.hash(&mut hasher);
+        Self(hasher.finish())
+    }
 }
 
 impl Capabilities {
@@ -38,6 +60,10 @@ impl Capabilities {
             once: false,
             marks: false,
             longest_lease: LONGEST_LEASE,
+            url_names: UrlNames {
+                app: None,
+                environment: None,
+            },
         }
     }
 }

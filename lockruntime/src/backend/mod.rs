@@ -181,6 +181,7 @@ use std::time::Duration;
 pub use caller_connection::CallerConnections;
 pub(crate) use caller_connection::{CallerConnection, FindConnection, Pending, Repeat};
 pub use capability::Capabilities;
+pub(crate) use capability::{NameHash, UrlNames};
 pub use durability::DurabilityProof;
 use export::Export;
 pub use interrupted::{InterruptedKey, InterruptedList};
@@ -192,6 +193,7 @@ pub use reply::{AcquireReply, Acquired, HeartbeatReply, Released, Renewed, Withd
 pub use request::{
     AcquireRequest, HeartbeatRequest, ReleaseRequest, RenewRequest, Replies, WithdrawRequest,
 };
+pub(crate) use shared::Named;
 pub use snapshot::{Held, Holder, RenewalState, Snapshot, WaitingTicket};
 
 pub use crate::error::{BackendError, BackendErrorKind};

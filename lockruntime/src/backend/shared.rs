@@ -1,5 +1,7 @@
-//! A backend behind an `Arc`, such as `Arc<dyn Backend>`.
+//! Backends that forward to another one: `Arc<dyn Backend>`, and that of `backend_from_url`.
 
+use std::fmt;
+use std::ops::Deref;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -8,9 +10,127 @@ use super::{
     AcquireReply, AcquireRequest, Backend, BackendError, BoxFuture, CallerConnections,
     Capabilities, DurabilityProof, HeartbeatReply, HeartbeatRequest, InterruptedList, Inventory,
     Listing, Notifier, ReleaseRequest, Released, RenewRequest, Renewed, Replaced, Replacement,
-    Replies, ServerInfo, Snapshot, WithdrawRequest, Withdrawn,
+    Replies, ServerInfo, Snapshot, UrlNames, WithdrawRequest, Withdrawn,
 };
 use crate::health::Health;
+
+/// Every method but `capabilities`, for a type that dereferences to a backend.
+macro_rules! forward {
+    () => {
+        fn name(&self) -> String {
+            (**self).name()
+        }
+
+        fn run(&self, channel: &str, notifier: Notifier) -> BoxFuture<()> {
+            (**self).run(channel, notifier)
+        }
+
+        fn part(&self, record: &str) -> usize {
+            (**self).part(record)
+        }
+
+        fn acquire(&self, request: AcquireRequest) -> BoxFuture<AcquireReply> {
+            (**self).acquire(request)
+        }
+
+        fn heartbeat(
+            &self,
+            batch: Vec<HeartbeatRequest>,
+            replies: Replies<HeartbeatReply>,
+        ) -> BoxFuture<()> {
+            (**self).heartbeat(batch, replies)
+        }
+
+        fn renew(&self, batch: Vec<RenewRequest>, replies: Replies<Renewed>) -> BoxFuture<()> {
+            (**self).renew(batch, replies)
+        }
+
+        fn release(&self, request: ReleaseRequest) -> BoxFuture<Result<Released, BackendError>> {
+            (**self).release(request)
+        }
+
+        fn withdraw(&self, request: WithdrawRequest) -> BoxFuture<Result<Withdrawn, BackendError>> {
+            (**self).withdraw(request)
+        }
+
+        fn health(&self) -> BoxFuture<Result<Health, BackendError>> {
+            (**self).health()
+        }
+
+        fn check_durability(
+            &self,
+            record: &str,
+        ) -> BoxFuture<Result<DurabilityProof, BackendError>> {
+            (**self).check_durability(record)
+        }
+
+        fn migrate(&self) -> BoxFuture<Result<usize, BackendError>> {
+            (**self).migrate()
+        }
+
+        fn finish(&self) -> BoxFuture<()> {
+            (**self).finish()
+        }
+
+        fn list(&self, listing: Listing) -> BoxFuture<Result<Inventory, BackendError>> {
+            (**self).list(listing)
+        }
+
+        fn list_interrupted(
+            &self,
+            listing: Listing,
+        ) -> BoxFuture<Result<InterruptedList, BackendError>> {
+            (**self).list_interrupted(listing)
+        }
+
+        fn server_info(
+            &self,
+            listing: Listing,
+        ) -> BoxFuture<Result<Vec<ServerInfo>, BackendError>> {
+            (**self).server_info(listing)
+        }
+
+        fn result(
+            &self,
+            record: &str,
+            forget: bool,
+        ) -> BoxFuture<Result<Option<Duration>, BackendError>> {
+            (**self).result(record, forget)
+        }
+
+        fn read_result(&self, record: &str) -> BoxFuture<Result<Replaced, BackendError>> {
+            (**self).read_result(record)
+        }
+
+        fn replace_result(
+            &self,
+            record: &str,
+            replacement: Replacement,
+        ) -> BoxFuture<Result<Replaced, BackendError>> {
+            (**self).replace_result(record, replacement)
+        }
+
+        fn describe_servers(&self) -> BoxFuture<Result<Vec<Server>, BackendError>> {
+            (**self).describe_servers()
+        }
+
+        fn export_results(&self, export: Export) -> BoxFuture<Result<Vec<String>, BackendError>> {
+            (**self).export_results(export)
+        }
+
+        fn mark(&self, record: &str) -> BoxFuture<Result<Option<Duration>, BackendError>> {
+            (**self).mark(record)
+        }
+
+        fn caller_connections(&self) -> Option<CallerConnections> {
+            (**self).caller_connections()
+        }
+
+        fn snapshot(&self, record: &str) -> BoxFuture<Result<Snapshot, BackendError>> {
+            (**self).snapshot(record)
+        }
+    };
+}
 
 #[warn(clippy::missing_trait_methods)]
 impl<B: Backend + ?Sized> Backend for Arc<B> {
@@ -18,110 +138,36 @@ impl<B: Backend + ?Sized> Backend for Arc<B> {
         B::capabilities(self)
     }
 
-    fn name(&self) -> String {
-        B::name(self)
+    forward!();
+}
+
+/// A backend that tells its manager the names in its URL.
+pub(crate) struct Named {
+    pub(crate) backend: Arc<dyn Backend>,
+    pub(crate) names: UrlNames,
+}
+
+impl Backend for Named {
+    fn capabilities(&self) -> Capabilities {
+        Capabilities {
+            url_names: self.names,
+            ..self.backend.capabilities()
+        }
     }
 
-    fn run(&self, channel: &str, notifier: Notifier) -> BoxFuture<()> {
-        B::run(self, channel, notifier)
-    }
+    forward!();
+}
 
-    fn part(&self, record: &str) -> usize {
-        B::part(self, record)
-    }
+impl Deref for Named {
+    type Target = dyn Backend;
 
-    fn acquire(&self, request: AcquireRequest) -> BoxFuture<AcquireReply> {
-        B::acquire(self, request)
+    fn deref(&self) -> &Self::Target {
+        &*self.backend
     }
+}
 
-    fn heartbeat(
-        &self,
-        batch: Vec<HeartbeatRequest>,
-        replies: Replies<HeartbeatReply>,
-    ) -> BoxFuture<()> {
-        B::heartbeat(self, batch, replies)
-    }
-
-    fn renew(&self, batch: Vec<RenewRequest>, replies: Replies<Renewed>) -> BoxFuture<()> {
-        B::renew(self, batch, replies)
-    }
-
-    fn release(&self, request: ReleaseRequest) -> BoxFuture<Result<Released, BackendError>> {
-        B::release(self, request)
-    }
-
-    fn withdraw(&self, request: WithdrawRequest) -> BoxFuture<Result<Withdrawn, BackendError>> {
-        B::withdraw(self, request)
-    }
-
-    fn health(&self) -> BoxFuture<Result<Health, BackendError>> {
-        B::health(self)
-    }
-
-    fn check_durability(&self, record: &str) -> BoxFuture<Result<DurabilityProof, BackendError>> {
-        B::check_durability(self, record)
-    }
-
-    fn migrate(&self) -> BoxFuture<Result<usize, BackendError>> {
-        B::migrate(self)
-    }
-
-    fn finish(&self) -> BoxFuture<()> {
-        B::finish(self)
-    }
-
-    fn list(&self, listing: Listing) -> BoxFuture<Result<Inventory, BackendError>> {
-        B::list(self, listing)
-    }
-
-    fn list_interrupted(
-        &self,
-        listing: Listing,
-    ) -> BoxFuture<Result<InterruptedList, BackendError>> {
-        B::list_interrupted(self, listing)
-    }
-
-    fn server_info(&self, listing: Listing) -> BoxFuture<Result<Vec<ServerInfo>, BackendError>> {
-        B::server_info(self, listing)
-    }
-
-    fn result(
-        &self,
-        record: &str,
-        forget: bool,
-    ) -> BoxFuture<Result<Option<Duration>, BackendError>> {
-        B::result(self, record, forget)
-    }
-
-    fn read_result(&self, record: &str) -> BoxFuture<Result<Replaced, BackendError>> {
-        B::read_result(self, record)
-    }
-
-    fn replace_result(
-        &self,
-        record: &str,
-        replacement: Replacement,
-    ) -> BoxFuture<Result<Replaced, BackendError>> {
-        B::replace_result(self, record, replacement)
-    }
-
-    fn describe_servers(&self) -> BoxFuture<Result<Vec<Server>, BackendError>> {
-        B::describe_servers(self)
-    }
-
-    fn export_results(&self, export: Export) -> BoxFuture<Result<Vec<String>, BackendError>> {
-        B::export_results(self, export)
-    }
-
-    fn mark(&self, record: &str) -> BoxFuture<Result<Option<Duration>, BackendError>> {
-        B::mark(self, record)
-    }
-
-    fn caller_connections(&self) -> Option<CallerConnections> {
-        B::caller_connections(self)
-    }
-
-    fn snapshot(&self, record: &str) -> BoxFuture<Result<Snapshot, BackendError>> {
-        B::snapshot(self, record)
+impl fmt::Debug for Named {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.backend.fmt(f)
     }
 }

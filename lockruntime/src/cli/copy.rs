@@ -82,6 +82,7 @@ fn open_source(target: &LockManager, arguments: &CopyArguments) -> Result<LockMa
     // Setting both keeps LOCK_APP and LOCK_ENV from applying to the source alone.
     let source = LockManager::builder()
         .url_of("--from", &arguments.from)
+        .override_names()
         .app(url.app.as_deref().unwrap_or(app))
         .environment(url.environment.as_deref().unwrap_or(environment))
         .min_wait(MIN_WAIT)

@@ -309,5 +309,5 @@ fn manager(storage: &StorageArguments) -> Result<LockManager, Stop> {
     if let Some(environment) = &storage.env {
         builder = builder.environment(environment);
     }
-    Ok(builder.min_wait(MIN_WAIT).build()?)
+    Ok(builder.override_names().min_wait(MIN_WAIT).build()?)
 }

@@ -4,7 +4,8 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::naming::{self, Naming};
+use super::name_sources::{APP, ENVIRONMENT, Given};
+use super::naming::Naming;
 use super::storage::{NO_STORAGE, Opened, Storage};
 use super::variable::set;
 use crate::backend::Backend;
@@ -88,6 +89,7 @@ pub struct LockManagerBuilder {
     pub(super) storage: Storage,
     app: Option<String>,
     environment: Option<String>,
+    overrides_names: bool,
     defaults: Defaults,
     hook: Option<Hook>,
     redact: Redact,
@@ -112,8 +114,9 @@ impl LockManagerBuilder {
     /// Sets the application name, which is part of every key.
     ///
     /// All programs that share locks must use the same name. It can contain letters, digits, `.`,
-    /// `_` and `-`. Defaults to the URL's `app` parameter or `LOCK_APP`, which must not differ.
-    /// Without a name, [`build`](Self::build) fails, unless the locks stay in this process.
+    /// `_` and `-`. Defaults to the URL's `app` parameter or `LOCK_APP`. This method overrides
+    /// `LOCK_APP`, so that a library can have its own name. [`build`](Self::build) fails without a
+    /// name, or if the URL has another one, unless the locks stay in this process.
     pub fn app(mut self, app: &str) -> Self {
         self.app = set(app);
         self
@@ -123,9 +126,16 @@ impl LockManagerBuilder {
     ///
     /// Give each environment its own, or production can replay a result of staging. It can contain
     /// the same characters as [`app`](Self::app), and is required like that name. Defaults to the
-    /// URL's `env` parameter or `LOCK_ENV`, which must not differ.
+    /// URL's `env` parameter or `LOCK_ENV`. If several of the three have a name, they must agree.
     pub fn environment(mut self, environment: &str) -> Self {
         self.environment = set(environment);
+        self
+    }
+
+    /// Lets this builder's names win over those of the URL and the variables.
+    #[cfg(any(feature = "cli", feature = "transaction"))]
+    pub(crate) fn override_names(mut self) -> Self {
+        self.overrides_names = true;
         self
     }
 
@@ -330,8 +340,8 @@ impl LockManagerBuilder {
     ///
     /// # Errors
     ///
-    /// [`ConfigError`] if a setting is invalid, or `app` or `env` is missing. The message names the
-    /// setting.
+    /// [`ConfigError`] if a setting is invalid, or `app` or `env` is missing or has two values. The
+    /// message names the setting.
     pub fn build(self) -> Result<LockManager, ConfigError> {
         self.build_with(Watchdog::start)
     }
@@ -351,14 +361,22 @@ impl LockManagerBuilder {
         let has_storage = url.as_ref().is_none_or(|url| url.scheme != NO_STORAGE);
         let has_url = url.is_some();
         let (url_app, url_environment) = url.map_or((None, None), |url| (url.app, url.environment));
-        let app = match self.app {
-            Some(app) => Some(("app", app)),
-            None => naming::APP.choose(url_app)?,
-        };
-        let environment = match self.environment {
-            Some(environment) => Some(("environment", environment)),
-            None => naming::ENVIRONMENT.choose(url_environment)?,
-        };
+        let mut capabilities = backend.capabilities();
+        let behind_backend = std::mem::take(&mut capabilities.url_names);
+        let is_in_memory = has_storage && !capabilities.across_processes;
+        let builder_overrides = self.overrides_names || is_in_memory;
+        let app = APP.choose(Given {
+            builder: self.app,
+            url: url_app,
+            backend: behind_backend.app,
+            builder_overrides,
+        })?;
+        let environment = ENVIRONMENT.choose(Given {
+            builder: self.environment,
+            url: url_environment,
+            backend: behind_backend.environment,
+            builder_overrides,
+        })?;
         let missing = match (&app, &environment) {
             (None, None) => Some("`app` and no `env`"),
             (None, Some(_)) => Some("`app`"),
@@ -372,7 +390,6 @@ impl LockManagerBuilder {
             ));
         }
         let naming = Naming::new(app, environment)?;
-        let capabilities = backend.capabilities();
         if let Some(missing) = missing
             && capabilities.across_processes
         {

@@ -104,8 +104,8 @@ mod tests {
             equal.install().unwrap();
         }
         for other in [
-            builder().app("shop"),
-            builder().environment("staging"),
+            builder().url("none://?app=shop&env=prod"),
+            builder().url("none://?app=billing&env=staging"),
             builder().wait(Duration::from_secs(1)),
             builder().on_event(|_| {}),
             builder().url("memory://?app=billing&env=prod"),

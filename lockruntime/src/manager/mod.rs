@@ -6,6 +6,7 @@ mod evict;
 mod inspect;
 mod lock_request;
 mod migrate;
+mod name_sources;
 mod naming;
 mod once_request;
 mod resolve;

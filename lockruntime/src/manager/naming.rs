@@ -5,7 +5,6 @@ use std::cell::Cell;
 use std::fmt::{self, Write};
 use std::sync::Arc;
 
-use super::variable::variable;
 use crate::backend::Holder;
 use crate::error::ConfigError;
 use crate::key::LockKey;
@@ -16,44 +15,6 @@ use crate::token::ProcessId;
 /// The names of a manager that needs none. Stored data of a manager that was given none has them too.
 const DEFAULT_APP: &str = "app";
 const DEFAULT_ENVIRONMENT: &str = "prod";
-
-/// Where a name can come from besides the builder, as errors call those places.
-pub(super) struct NameSources {
-    parameter: &'static str,
-    variable: &'static str,
-}
-
-pub(super) const APP: NameSources = NameSources {
-    parameter: "lock URL's app",
-    variable: "LOCK_APP",
-};
-pub(super) const ENVIRONMENT: NameSources = NameSources {
-    parameter: "lock URL's env",
-    variable: "LOCK_ENV",
-};
-
-impl NameSources {
-    /// Returns the name and its place. Neither place may win a conflict, because staging could then
-    /// get production's name from a shared URL, or a running service another one than before.
-    pub(super) fn choose(
-        &self,
-        in_url: Option<String>,
-    ) -> Result<Option<(&'static str, String)>, ConfigError> {
-        match (in_url, variable(self.variable)?) {
-            (Some(one), Some(other)) if one != other => Err(ConfigError::new(format!(
-                "the {} and the variable {} differ; remove one. A running service keeps the name \
-                 in its log's line \"lock manager started\", because another one would split its \
-                 locks and lose its results. But if that name belongs to another service or \
-                 environment, as with production's URL in staging, keep the other one, or they \
-                 share their results. If another manager gets its name from the variable, move \
-                 the value into that manager's URL or builder, and leave this URL as it is",
-                self.parameter, self.variable
-            ))),
-            (Some(name), _) => Ok(Some((self.parameter, name))),
-            (None, name) => Ok(name.map(|name| (self.variable, name))),
-        }
-    }
-}
 
 /// The prefix of all keys, and the constant fields of this process's records.
 pub(crate) struct Naming {
@@ -73,8 +34,8 @@ impl Naming {
         app: Option<(&str, String)>,
         environment: Option<(&str, String)>,
     ) -> Result<Self, ConfigError> {
-        let app = checked(app, DEFAULT_APP)?;
-        let environment = checked(environment, DEFAULT_ENVIRONMENT)?;
+        let app = app.map_or(Ok(DEFAULT_APP.to_owned()), checked)?;
+        let environment = environment.map_or(Ok(DEFAULT_ENVIRONMENT.to_owned()), checked)?;
         let process_name = std::env::current_exe()
             .ok()
             .and_then(|path| {
@@ -169,10 +130,7 @@ impl fmt::Write for Number {
     }
 }
 
-fn checked(given: Option<(&str, String)>, default: &str) -> Result<String, ConfigError> {
-    let Some((what, name)) = given else {
-        return Ok(default.to_owned());
-    };
+pub(super) fn checked((what, name): (&str, String)) -> Result<String, ConfigError> {
     slipped::refuse_password(what, &name)?;
     let fits = !name.is_empty()
         && name

@@ -2,13 +2,13 @@
 
 use std::sync::Arc;
 
-use crate::backend::Backend;
 use crate::backend::memory::MemoryBackend;
 use crate::backend::none::NoStorage;
 #[cfg(feature = "postgres-no-provider")]
 use crate::backend::postgres::PostgresBackend;
 #[cfg(feature = "redis")]
 use crate::backend::redis::{RedisBackend, url as redis_url};
+use crate::backend::{Backend, NameHash, Named, UrlNames};
 use crate::error::ConfigError;
 use crate::net::credentials::CredentialsSource;
 use crate::net::lock_url::{self, LockUrl};
@@ -42,14 +42,23 @@ const OTHER_FORMS: [(&str, &str); 2] = [
 ///
 /// Use this to wrap a built-in backend in your own. Give each backend to only one manager.
 ///
-/// A backend doesn't know the URL's `app` and `env`, so set them on the manager's builder, which
-/// fails without them.
+/// The manager takes `app` and `env` from its builder or the variables, and isn't built if this URL
+/// has other names. A wrapper keeps that check if it forwards [`Backend::capabilities`].
 ///
 /// # Errors
 ///
 /// [`ConfigError`] if the URL is invalid or unsupported.
 pub fn backend_from_url(url: &str) -> Result<Arc<dyn Backend>, ConfigError> {
-    Ok(Storage::default().backend_of(&read(url)?)?.backend)
+    let url = read(url)?;
+    let backend = Storage::default().backend_of(&url)?.backend;
+    if !backend.capabilities().across_processes {
+        return Ok(backend);
+    }
+    let names = UrlNames {
+        app: url.app.as_deref().map(NameHash::of),
+        environment: url.environment.as_deref().map(NameHash::of),
+    };
+    Ok(Arc::new(Named { backend, names }))
 }
 
 /// A backend, and the name or number of its database if that is known.

@@ -199,7 +199,7 @@ impl LockManager {
     /// [`within`](crate::guide::within). Other calls return an error.
     ///
     /// `app` and `environment` separate its keys from those of other services in the database. This
-    /// is equivalent to the URL `none://?app=…&env=…`.
+    /// is like the URL `none://?app=…&env=…`, but ignores `LOCK_APP` and `LOCK_ENV`.
     ///
     /// The manager opens no connections and needs no runtime, so you can keep it in a `static`. It
     /// only starts a thread if a call needs one, for example to time out while waiting for another
@@ -209,7 +209,7 @@ impl LockManager {
     ///
     /// [`ConfigError`] if a name contains anything but letters, digits, `.`, `_` and `-`.
     pub fn without_storage(app: &str, environment: &str) -> Result<Self, ConfigError> {
-        let builder = Self::builder().url("none://");
+        let builder = Self::builder().url("none://").override_names();
         builder.app(app).environment(environment).build()
     }
 

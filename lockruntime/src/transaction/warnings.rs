@@ -6,7 +6,7 @@ use std::sync::Mutex;
 use super::sql::SessionInfo;
 use crate::acquisition::CallSpec;
 use crate::os::mutex::lock;
-use crate::schema::row::UNNAMED;
+use crate::schema::row::{KEEP_NAMES, UNNAMED};
 use crate::schema::script::reapply_command;
 use crate::schema::sqlstate::APPLY;
 use crate::telemetry;
@@ -34,10 +34,9 @@ pub(super) fn check(spec: &CallSpec, session: Option<&SessionInfo>, server: &str
         && lock(&WARNED).insert(schema.clone())
     {
         telemetry::advise(&format!(
-            "transactions use the schema {schema:?} with the default `app` and `env`. Schemas \
-             don't isolate results, so another environment in this database would share them. Set \
-             `app` and `env` in the lock URL; note that results stored under the old names won't \
-             be found"
+            "transactions use the schema {schema:?} with app=app&env=prod. Schemas don't isolate \
+             results, so another environment with these names in this database would share them. \
+             {KEEP_NAMES}"
         ));
     }
 }

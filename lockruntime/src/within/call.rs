@@ -11,7 +11,7 @@ use crate::acquisition::CallSpec;
 use crate::call::{CallSpecs, nesting, run_to_end};
 use crate::error::LockError;
 use crate::os::clock::{self, Moment};
-use crate::schema::row::{RowId, UNNAMED};
+use crate::schema::row::{KEEP_NAMES, RowId, UNNAMED};
 use crate::stored::OnceCall;
 use crate::telemetry::{self, CallSite, CallSpan, Event, Subject};
 use crate::token::{FencingToken, OwnerToken};
@@ -100,11 +100,10 @@ impl WithinCall {
         if call.first().record.starts_with(UNNAMED) {
             static WARNED: Once = Once::new();
             WARNED.call_once(|| {
-                telemetry::advise(
-                    "`within` is using the default `app` and `env`, so another service or \
-                     environment in this database would share its keys and results. Set both in \
-                     the lock URL; note that results stored under the old names won't be found",
-                );
+                telemetry::advise(&format!(
+                    "`within` is using app=app&env=prod, so another service or environment with \
+                     these names in this database would share its keys and results. {KEEP_NAMES}"
+                ));
             });
         }
         call

@@ -7,6 +7,7 @@ use lockruntime::backend::Backend;
 use tests::fault::Proxy;
 use tests::logs;
 use tests::postgres::{DATABASE, Pooler, PostgresServer, ROLE, url};
+use tests::server::unnamed;
 use tests::wire::ENVIRONMENT;
 
 use crate::processes::across_processes;
@@ -23,7 +24,7 @@ struct Postgres(String);
 fn url_at(requests: &str, listener: &str) -> String {
     format!(
         "{}&connections=2&listen={listener}&app={APP}&env={ENVIRONMENT}",
-        url(requests, DATABASE)
+        unnamed(&url(requests, DATABASE))
     )
 }
 
@@ -45,13 +46,13 @@ impl Storage for Postgres {
     }
 
     fn lock_url(&self) -> Option<String> {
-        Some(url_at(&self.0, &SERVER.address()))
+        Some(unnamed(&url_at(&self.0, &SERVER.address())))
     }
 
     fn fragile_lock_url(&self) -> Option<(String, Box<dyn Connection>)> {
         let requests = Proxy::before(&self.0);
         let listener = Proxy::before(&SERVER.address());
-        let url = url_at(&requests.address(), &listener.address());
+        let url = unnamed(&url_at(&requests.address(), &listener.address()));
         Some((url, Box::new(Proxies(Arc::new(vec![requests, listener])))))
     }
 

@@ -7,6 +7,7 @@ use lockruntime::backend::Backend;
 use tests::RedisServer;
 use tests::fault::Proxy;
 use tests::server::lock_url;
+use tests::server::unnamed;
 
 use crate::servers::{self, Proxies};
 
@@ -26,12 +27,12 @@ impl Storage for Redis {
     }
 
     fn lock_url(&self) -> Option<String> {
-        Some((self.url)(&self.server.address()))
+        Some(unnamed(&(self.url)(&self.server.address())))
     }
 
     fn fragile_lock_url(&self) -> Option<(String, Box<dyn Connection>)> {
         let proxy = Proxy::before(&self.server.address());
-        let url = (self.url)(&proxy.address());
+        let url = unnamed(&(self.url)(&proxy.address()));
         Some((url, Box::new(Proxies(Arc::new(vec![proxy])))))
     }
 

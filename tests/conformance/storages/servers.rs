@@ -29,7 +29,7 @@ pub(crate) fn as_lister(url: &str) -> Arc<dyn Backend> {
 
 pub(crate) fn backend(url: &str) -> Arc<dyn Backend> {
     logs::listen();
-    lockruntime::backend_from_url(url).unwrap()
+    lockruntime::backend_from_url(&tests::server::unnamed(url)).unwrap()
 }
 
 /// The proxies between one backend and all its servers.

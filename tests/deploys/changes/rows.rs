@@ -265,7 +265,7 @@ async fn within_inside_a_function_with_transaction_changes_its_key() {
 #[tokio::test]
 async fn the_results_of_transaction_survive_a_new_backend() {
     let site = Site::start().await;
-    let builder = server::manager_builder(&site.postgres.url(ROLE, "rows"));
+    let builder = server::manager_builder(&server::unnamed(&site.postgres.url(ROLE, "rows")));
     let builder = builder.app(wire::APP).environment(wire::ENVIRONMENT);
     let on_postgres = calls::patient(builder).build().unwrap();
     calls::connect(&on_postgres).await;

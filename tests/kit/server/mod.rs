@@ -393,6 +393,16 @@ pub fn named(url: &str) -> String {
     url
 }
 
+/// The URL without `app` and `env`, for a builder that sets other names.
+#[must_use]
+pub fn unnamed(url: &str) -> String {
+    let (place, query) = url.split_once('?').unwrap_or((url, ""));
+    let is_other = |it: &&str| !it.starts_with("app=") && !it.starts_with("env=");
+    let others: Vec<&str> = query.split('&').filter(is_other).collect();
+    let url = format!("{place}?{}", others.join("&"));
+    url.trim_end_matches('?').to_owned()
+}
+
 /// A builder with the names of [`named`]. It leaves the URL as it is, which may be malformed.
 pub fn named_builder(url: &str) -> LockManagerBuilder {
     let unless_given = |name, value| if url.contains(name) { "" } else { value };

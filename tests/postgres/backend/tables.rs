@@ -99,6 +99,7 @@ async fn keys_and_results_have_any_length_and_any_characters() {
         MIGRATIONS.len()
     );
     let environment = "e".repeat(60);
+    let url = tests::server::unnamed(&url);
     let locks = builder(&url).key_limit(1 << 20).environment(&environment);
     let locks = locks.build().unwrap();
     let long: String = (0..6_000)

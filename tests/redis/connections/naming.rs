@@ -1,7 +1,16 @@
-//! A manager that shares its locks needs both `app` and `env`.
+//! A manager that shares its locks needs both `app` and `env`, and their sources must agree.
 
+use std::process::Command;
+use std::sync::Arc;
+
+use lockruntime::backend::{
+    AcquireReply, AcquireRequest, Backend, BackendError, BoxFuture, Capabilities, HeartbeatReply,
+    HeartbeatRequest, Notifier, ReleaseRequest, Released, RenewRequest, Renewed, Replies, Snapshot,
+    WithdrawRequest, Withdrawn,
+};
 use lockruntime::{LockManager, LockManagerBuilder, backend_from_url};
 use tests::RedisServer;
+use tests::wire::{APP, ENVIRONMENT};
 
 fn refusal(builder: LockManagerBuilder) -> String {
     builder.build().unwrap_err().to_string()
@@ -39,6 +48,107 @@ fn a_backend_or_a_client_needs_the_names_whatever_its_url_says() {
         assert!(error.contains(".environment("), "{error}");
     }
     for builder in builders() {
-        builder.app("shop").environment("dev").build().unwrap();
+        builder.app(APP).environment(ENVIRONMENT).build().unwrap();
+    }
+}
+
+/// A user's wrapper, which only forwards what the trait requires.
+#[derive(Debug)]
+struct Wrapper(Arc<dyn Backend>);
+
+impl Backend for Wrapper {
+    fn capabilities(&self) -> Capabilities {
+        self.0.capabilities()
+    }
+
+    fn run(&self, channel: &str, notifier: Notifier) -> BoxFuture<()> {
+        self.0.run(channel, notifier)
+    }
+
+    fn acquire(&self, request: AcquireRequest) -> BoxFuture<AcquireReply> {
+        self.0.acquire(request)
+    }
+
+    fn heartbeat(
+        &self,
+        batch: Vec<HeartbeatRequest>,
+        to: Replies<HeartbeatReply>,
+    ) -> BoxFuture<()> {
+        self.0.heartbeat(batch, to)
+    }
+
+    fn renew(&self, batch: Vec<RenewRequest>, to: Replies<Renewed>) -> BoxFuture<()> {
+        self.0.renew(batch, to)
+    }
+
+    fn release(&self, request: ReleaseRequest) -> BoxFuture<Result<Released, BackendError>> {
+        self.0.release(request)
+    }
+
+    fn withdraw(&self, request: WithdrawRequest) -> BoxFuture<Result<Withdrawn, BackendError>> {
+        self.0.withdraw(request)
+    }
+
+    fn snapshot(&self, record: &str) -> BoxFuture<Result<Snapshot, BackendError>> {
+        self.0.snapshot(record)
+    }
+}
+
+#[test]
+fn a_name_whose_sources_differ_is_refused_with_the_one_that_was_used() {
+    let server = RedisServer::start();
+    let redis = format!("redis://{}", server.address());
+    let variables = "LOCK_APP=shop LOCK_ENV=prod";
+    for (how, url, variables, used) in [
+        ("builder", "REDIS?app=shop&env=prod", variables, None),
+        ("builder", "REDIS?env=staging", "", Some("env=prod")),
+        ("builder", "REDIS?app=bank", "", Some("app=shop")),
+        ("builder", "REDIS", "LOCK_ENV=staging", Some("env=prod")),
+        ("builder", "REDIS?app=shop", "LOCK_APP=bank", None),
+        ("builder", "none://", "LOCK_ENV=staging", Some("env=prod")),
+        ("builder", "memory://?env=qa", "LOCK_ENV=staging", None),
+        ("url", "REDIS?env=qa", variables, Some("env=qa")),
+        ("wrapper", "REDIS?app=shop&env=prod", variables, None),
+        ("wrapper", "REDIS", variables, None),
+        ("wrapper", "REDIS?env=staging", variables, Some("env=prod")),
+        ("wrapper", "REDIS?app=bank", variables, Some("app=shop")),
+        ("wrapper", "memory://?env=staging", variables, None),
+        ("both", "REDIS?env=staging", "", Some("env=prod")),
+        ("without", "", "LOCK_APP=bank LOCK_ENV=staging", None),
+    ] {
+        let output = Command::new(std::env::current_exe().unwrap())
+            .args(["--exact", "naming::build_with_variables", "--ignored"])
+            .envs([("BUILD", how), ("LOCK_URL", &url.replace("REDIS", &redis))])
+            .envs(variables.split(' ').filter_map(|it| it.split_once('=')))
+            .env_remove("RUST_TEST_NOCAPTURE")
+            .output()
+            .unwrap();
+        let printed = String::from_utf8_lossy(&output.stdout);
+        let expected = used.map_or("ok. 1 passed".to_owned(), |it| format!("so far used {it},"));
+        assert!(printed.contains(&expected), "{how} {url}: {printed}");
+    }
+}
+
+#[test]
+#[ignore = "the test above runs it in a process with other variables"]
+fn build_with_variables() {
+    let url = std::env::var("LOCK_URL").unwrap_or_default();
+    let wrapper = || Wrapper(backend_from_url(&url).unwrap());
+    let named = LockManager::builder().app("shop").environment("prod");
+    let built = match std::env::var("BUILD").as_deref() {
+        Ok("builder") => named.url(&url).build(),
+        Ok("url") => LockManager::from_url(&url),
+        Ok("wrapper") => LockManager::builder().backend(wrapper()).build(),
+        Ok("both") => named.backend(wrapper()).build(),
+        _ => LockManager::without_storage("shop", "prod"),
+    };
+    built.unwrap_or_else(|error| panic!("{error}"));
+}
+
+#[test]
+fn a_conflict_shows_no_misplaced_password() {
+    let builder = || LockManager::builder().url("none://?app=shop;password=secret&env=prod");
+    for error in [refusal(builder().app("shop")), refusal(builder())] {
+        assert!(!error.contains("secret"), "{error}");
     }
 }

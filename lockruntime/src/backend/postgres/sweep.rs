@@ -13,6 +13,7 @@ use crate::backend::Notifier;
 use crate::error::BackendError;
 use crate::health::Finding;
 use crate::os::clock;
+use crate::schema::row::KEEP_NAMES;
 
 const INTERVAL: Duration = Duration::from_secs(60);
 /// How many keys one statement deletes. Each takes an advisory lock.
@@ -44,9 +45,8 @@ impl Sweeper {
         {
             let finding = Finding::other(format!(
                 "the schema {schema:?} doesn't isolate locks or `once` results: this manager \
-                 shares them with every environment in this database that uses the default `app` \
-                 and `env`. Set both in the lock URL. Note that results stored under the old \
-                 names won't be found, and that old and new processes won't share locks"
+                 shares them with every environment in this database that also uses \
+                 app=app&env=prod. {KEEP_NAMES}"
             ));
             notifier.found(pool.connector().name(), &finding);
         }

@@ -251,6 +251,7 @@ impl Backend for QuorumBackend {
             once: false,
             marks: false,
             longest_lease: LONGEST_LEASE,
+            ..Capabilities::new()
         }
     }
 
