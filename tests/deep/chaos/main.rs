@@ -124,7 +124,7 @@ fn bad_arguments_get_one_clear_sentence() {
 }
 
 #[test]
-fn planted_bugs_still_fit_the_source() {
+fn planted_bugs_still_fit_the_source_and_compile() {
     let runner = concat!(env!("CARGO_MANIFEST_DIR"), "/deep/mutants/run");
     let checked = Command::new(runner)
         .arg("--check")
