@@ -72,6 +72,7 @@ mod tls;
 mod url;
 mod value;
 mod variables;
+mod wishes;
 
 use std::fmt;
 use std::sync::Arc;

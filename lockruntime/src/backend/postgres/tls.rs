@@ -13,35 +13,11 @@ use tokio_postgres::tls::{ChannelBinding, TlsConnect, TlsStream};
 
 use super::url::{SslMode, TlsParameters};
 use super::variables;
+use super::wishes::Wishes;
 use crate::error::ConfigError;
 use crate::net::tls::{Certificate, Scrutiny, TlsFiles, TlsSettings, Trust};
 
 pub(super) const OTHER_PROTOCOL: &str = "the reply isn't in the PostgreSQL protocol";
-
-/// The protection that a URL and libpq's variables ask for.
-#[derive(Clone)]
-pub(super) struct Wishes {
-    pub(super) mode: SslMode,
-    pub(super) tls_1_3: bool,
-    /// Whether a variable requires it. The URL's `channel_binding` is a part of the login.
-    pub(super) channel_binding: bool,
-    /// The variable that asks for TLS even with `sslmode=disable`.
-    pub(super) mode_variable: Option<&'static str>,
-    /// The variables that demand something, for errors.
-    pub(super) variables: Vec<&'static str>,
-}
-
-impl Wishes {
-    pub(super) fn new(mode: SslMode, tls_1_3: bool) -> Self {
-        Self {
-            mode,
-            tls_1_3,
-            channel_binding: false,
-            mode_variable: None,
-            variables: Vec::new(),
-        }
-    }
-}
 
 /// The wishes, and the certificates unless TLS is disabled. `given`: those of the builder.
 pub(super) fn trust(

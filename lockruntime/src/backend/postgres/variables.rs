@@ -5,8 +5,8 @@
 //! demand no protection: they name a server or credentials, tune a session, or cap a version.
 
 use super::parameters;
-use super::tls::Wishes;
 use super::url::{SslMode, TlsParameters, ssl_mode};
+use super::wishes::Wishes;
 use crate::error::ConfigError;
 use crate::net::lock_url::unquoted;
 
