@@ -43,6 +43,7 @@ impl Bank {
     on_interrupted = "run",
     // On the page: fingerprint = cents,
     fingerprint = false,
+    ignore(bank),
     wait = "8s"
 )]
 async fn charge_once(bank: &Bank, id: u64, cents: u64) -> Result<Receipt, PayError> {
