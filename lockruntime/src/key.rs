@@ -7,6 +7,7 @@ use std::fmt::{self, Display, Write};
 use std::hash::{Hash, Hasher};
 use std::sync::Arc;
 
+use percent_encoding::percent_decode_str;
 use sha2::{Digest, Sha256};
 
 use crate::placeholder;
@@ -370,6 +371,15 @@ fn push_escaped(out: &mut String, text: &str, separator: bool) {
             out.push(c);
         }
     }
+}
+
+/// Splits an escaped key at its colons, and undoes the escapes. `None` if the key is shortened.
+pub(crate) fn decode(key: &str) -> Option<Vec<String>> {
+    if key.contains(SHORTENED) {
+        return None;
+    }
+    let decode_part = |part| Some(percent_decode_str(part).decode_utf8().ok()?.into_owned());
+    key.split(':').map(decode_part).collect()
 }
 
 /// Shortens a long key to a prefix and the hash of the whole key. Doesn't cut an escape in two.

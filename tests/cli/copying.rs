@@ -582,3 +582,36 @@ async fn a_source_that_has_evicted_keys_gets_a_warning() {
     raw.run::<()>(&["CONFIG", "SET", "maxmemory", "0"]);
     assert!(warnings().contains("has evicted keys"));
 }
+
+#[tokio::test]
+async fn a_copied_mark_keeps_its_request_its_start_and_forever() {
+    on_each_backend(async |url, target| {
+        let server = RedisServer::start();
+        let source = manager_beside(&server, url);
+        let pay = async |locks: &LockManager, amount| {
+            let once = locks
+                .lock("boleto:1")
+                .once(Duration::MAX)
+                .fingerprint(amount);
+            let once = once.on_interrupted(lockruntime::OnInterrupted::Run);
+            let charge = async {
+                lockruntime::start_effect();
+                Err::<u64, _>("no answer")
+            };
+            once.run(charge).await
+        };
+        pay(&source, "100").await.unwrap().unwrap_err();
+        let entry =
+            async |locks: &LockManager| locks.list_interrupted("*").await.unwrap().keys.remove(0);
+        let original = entry(&source).await;
+
+        let output = copy(url, &bare(&server), &["--write"]);
+        assert_eq!(output.code, SUCCESS, "{url}: {output:?}");
+        let copied = entry(&target).await;
+        assert!(copied.started.is_some() && copied.started == original.started);
+        assert!(is_about(Some(copied.remaining), DAY * 36_525), "{copied:?}");
+        let other = pay(&target, "5000").await;
+        assert!(matches!(other, Err(LockError::OtherRequest { .. })));
+    })
+    .await;
+}

@@ -56,17 +56,12 @@ impl Recording {
         Self::new(release, "", Storage::new(Some(server), None))
     }
 
-    /// Each release on its own schema, and with today's migrations on top of its rows.
+    /// Each release's rows, with today's migrations on top.
     pub(crate) fn in_postgres() -> impl Iterator<Item = Self> {
-        let cases =
-            find_folders("/postgres").flat_map(|folder| [(folder.clone(), false), (folder, true)]);
-        cases.map(|(folder, upgrades)| {
+        find_folders("/postgres").map(|folder| {
             let database = restore_rows(&read(&folder, "rows.jsonl"));
-            if upgrades {
-                database.upgrade();
-            }
-            let state = if upgrades { ", upgraded" } else { "" };
-            Self::new(&folder, state, Storage::new(None, Some(database)))
+            database.upgrade();
+            Self::new(&folder, ", upgraded", Storage::new(None, Some(database)))
         })
     }
 

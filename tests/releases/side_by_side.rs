@@ -338,3 +338,52 @@ fn the_release_never_runs_beside_a_replacement_and_then_replays_the_new_value() 
         }
     }
 }
+
+#[test]
+#[ignore = "needs the release, which tests/releases/run builds"]
+fn neither_version_lists_or_deletes_the_mark_of_a_running_attempt() {
+    in_both_directions(|first, second| {
+        first.ask("begin guard 1");
+        assert_eq!(second.ask("marked"), json!([]));
+        assert_eq!(second.ask("forget 1"), false);
+        first.ask("drop 1");
+        assert_eq!(second.ask("marked"), json!(["order:1"]));
+        assert_eq!(second.ask("forget 1"), true);
+        assert_eq!(first.ask("marked"), json!([]));
+    });
+}
+
+#[tokio::test]
+#[ignore = "needs the release, which tests/releases/run builds"]
+async fn only_a_mark_of_today_has_a_header_which_the_release_enforces_after_resolve() {
+    let refused = json!({ "ran": false, "value": "other request" });
+    for start in Storage::BOTH {
+        let storage = start();
+        let (mut released, mut today) = (Peer::released(&storage), Peer::today(&storage));
+        let start_of = async |key| {
+            let list = storage.manager().list_interrupted(key).await.unwrap();
+            list.keys[0].started
+        };
+        released.ask("time-out old 100");
+        assert_eq!(start_of("order:old").await, None);
+        today.ask("time-out old 200");
+        assert_eq!(today.ask("once guard old 300")["ran"], true);
+
+        today.ask("time-out new 100");
+        assert!(start_of("order:new").await.is_some());
+        released.ask("time-out new 100");
+        assert_eq!(today.ask("once guard new 200"), refused);
+        assert_eq!(
+            lockctl(&storage.url(), &["resolve", "order:new", "--done"]).code,
+            0
+        );
+        assert_eq!(released.ask("once guard new 200"), refused);
+        assert_eq!(released.ask("once guard new 100")["value"], "no result");
+
+        // On Redis, the release leaves the header of a mark that it deletes.
+        today.ask("time-out forgotten 100");
+        released.ask("forget forgotten");
+        released.ask("time-out forgotten 200");
+        assert_eq!(today.ask("once guard forgotten 200")["ran"], true);
+    }
+}

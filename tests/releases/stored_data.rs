@@ -106,9 +106,7 @@ fn stored_results_and_responses_are_replayed() {
     });
     assert_eq!(
         replayed.collect::<Vec<_>>(),
-        [
-            0, 16, 16, 18, 18, 16, 16, 18, 21, 21, 18, 18, 23, 23, 23, 23, 19, 19, 23, 23
-        ]
+        [0, 16, 16, 18, 18, 16, 16, 18, 21, 18, 23, 23, 19, 23]
     );
 }
 
@@ -139,7 +137,7 @@ fn stored_marks_of_dropped_calls_and_of_a_dead_process_are_found() {
     });
     assert_eq!(
         found.collect::<Vec<_>>(),
-        [0, 2, 2, 2, 2, 0, 2, 2, 4, 4, 4, 4, 4, 4, 4, 4, 4, 4, 4, 4]
+        [0, 2, 2, 2, 2, 0, 2, 2, 4, 4, 4, 4, 4, 4]
     );
 }
 
@@ -157,7 +155,7 @@ fn a_stored_claim_blocks_its_key_and_the_other_rows_of_within_do_not() {
         today.release("a");
         storage.ledger()
     });
-    assert_eq!(opened.collect::<Vec<_>>(), [["locked", "removed-claim"]; 8]);
+    assert_eq!(opened.collect::<Vec<_>>(), [["locked", "removed-claim"]; 4]);
 }
 
 #[test]

@@ -56,24 +56,20 @@ fn each_version_replays_the_commits_of_the_other_from_the_database_alone() {
 
 #[test]
 #[ignore = "needs the release, which tests/releases/run builds"]
-fn the_schema_is_upgraded_under_the_open_transactions_and_the_queues_of_both_versions() {
+fn the_schema_is_upgraded_under_the_open_transactions_and_the_queues_of_the_release() {
     let database = Database::at(RELEASED_MIGRATIONS);
     let migrate = format!("migrate {}", database.owners_url());
     let storage = Storage::new(None, Some(database));
     let (mut released, mut today) = (Peer::released(&storage), Peer::today(&storage));
-    let before = [
-        released.token("hold a transaction 1"),
-        today.token("hold a transaction 2"),
-    ];
-    today.ask("queue b transaction 1");
-    released.ask("queue b transaction 2");
+    let before = released.token("hold a transaction 1");
+    released.ask("queue b transaction 1");
     assert_eq!(today.ask(&migrate), MIGRATIONS.len() - RELEASED_MIGRATIONS);
     assert_eq!(released.ask(&migrate), 0, "it leaves a newer schema alone");
+    today.ask("queue c transaction 1");
     released.release("a");
-    today.release("a");
-    for (peer, before) in [today, released].iter_mut().zip(before) {
-        assert!(peer.token("entered b") > before);
-        peer.release("b");
-    }
-    assert_eq!(storage.ledger(), ["1", "1", "2", "2"]);
+    let second = released.token("entered b");
+    released.release("b");
+    assert!(before < second && second < today.token("entered c"));
+    today.release("c");
+    assert_eq!(storage.ledger(), ["1", "1", "1"]);
 }

@@ -33,6 +33,7 @@ mod idempotency_extractor;
 mod idempotency_failures;
 mod idempotency_half_way;
 mod idempotency_interrupted;
+mod idempotency_marks;
 mod idempotency_places;
 mod idempotency_retries;
 mod idempotency_settings;

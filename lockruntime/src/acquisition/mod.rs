@@ -106,7 +106,7 @@ use crate::options::Mode;
 use crate::os::clock::Moment;
 use crate::os::identity::Origin;
 use crate::os::mutex::{lock, try_lock};
-use crate::stored::{AttemptEnd, StoredResult};
+use crate::stored::{AttemptEnd, MarkLabel, StoredResult};
 use crate::telemetry::{CutOff, Event, Stuck, Subject};
 use crate::timing::Timing;
 use crate::token::{FencingToken, OwnerToken};
@@ -413,6 +413,14 @@ impl Acquisition {
     pub(crate) fn mark(&self) -> Option<Duration> {
         let once = self.spec.once.as_ref().filter(|_| self.spec.marks)?;
         Some(once.options.keep)
+    }
+
+    /// The label of that mark.
+    pub(crate) fn label(&self) -> MarkLabel {
+        match &self.spec.once {
+            Some(once) if self.spec.marks => once.own_label(),
+            Some(_) | None => MarkLabel::default(),
+        }
     }
 
     /// What a release or withdrawal tells the storage about the mark. As with the result, the second release says nothing.

@@ -222,7 +222,11 @@ impl CallSpec {
                     claimed: true,
                 }
             }
-            Some(Err(Mismatch::Fingerprint)) | None => LockError::OtherRequest { key, mode },
+            Some(Err(Mismatch::Fingerprint)) | None => LockError::OtherRequest {
+                key,
+                mode,
+                interrupted: false,
+            },
         }
     }
 

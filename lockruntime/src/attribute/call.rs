@@ -142,7 +142,7 @@ impl Call {
     /// The `on_interrupted` argument.
     #[must_use]
     pub fn on_interrupted(self, on_interrupted: OnInterrupted) -> Self {
-        self.with_once(|once| once.on_interrupted = on_interrupted)
+        self.with_once(|once| once.on_interrupted = Some(on_interrupted))
     }
 
     /// Receives the function's value.

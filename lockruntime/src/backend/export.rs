@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use tokio::sync::mpsc::Sender;
 
-use super::Listing;
+use super::{Listing, MarkLabel};
 use crate::health::Finding;
 use crate::os::clock::{self, Moment};
 
@@ -25,6 +25,8 @@ pub struct Entry {
     pub key: String,
     /// The key's result, or else its mark.
     pub content: Content,
+    /// What a mark remembers. A result has none.
+    pub label: MarkLabel,
     /// The holder of the key has an attempt that hasn't finished.
     pub is_running: bool,
     pub(crate) ends: Moment,

@@ -1,6 +1,6 @@
 //! The list of keys whose last attempt has an unknown outcome.
 
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use crate::os::clock::{self, Moment};
 
@@ -37,13 +37,16 @@ pub struct InterruptedKey {
     /// The key without its prefix, [escaped and shortened](crate::LockKey) as the backend stores
     /// it. Pass the whole entry to `resolve`, because this text alone would be escaped again.
     ///
-    /// **Percent-decode an id before you ask your bank about it**, as
+    /// **Ask your bank about an id from [`values`](Self::values)**, as
     /// [the guide's job](crate::guide::once#a-reconciling-job) does. The bank has no charge for
     /// `INV%3A42`, although it may have one for `INV:42`.
     pub key: String,
     /// The remaining TTL of the key's newest mark, at the time when the list read it. When it ends,
     /// a retry runs the function again.
     pub remaining: Duration,
+    /// When the key's newest attempt started, by the clock of its process. This is `None` for a
+    /// mark of `lockctl record`, or of a release before 0.3.
+    pub started: Option<SystemTime>,
     /// When the mark ends. Unlike `remaining`, this stays true while a scan or its caller goes on.
     pub(crate) ends: Moment,
     /// Whether a manager has listed this entry. One that a program has rebuilt from saved fields
@@ -59,9 +62,24 @@ impl InterruptedKey {
         Self {
             key: key.into(),
             remaining,
+            started: None,
             ends: clock::now() + remaining,
             is_listed: false,
         }
+    }
+
+    /// Returns the key's parts between its colons, without their escapes, or `None` if the key was
+    /// shortened, so that its end is lost.
+    ///
+    /// ```
+    /// # use lockruntime::backend::InterruptedKey;
+    /// # let entry = InterruptedKey::new("boleto:INV%3A42", std::time::Duration::ZERO);
+    /// assert_eq!(entry.key, "boleto:INV%3A42");
+    /// assert_eq!(entry.values().unwrap(), ["boleto", "INV:42"]);
+    /// ```
+    #[must_use]
+    pub fn values(&self) -> Option<Vec<String>> {
+        crate::key::decode(&self.key)
     }
 
     /// Whether this entry's mark is the one that has just been read with this `ttl`, by a request
@@ -77,6 +95,6 @@ impl InterruptedKey {
 /// Entries are equal if their public fields are.
 impl PartialEq for InterruptedKey {
     fn eq(&self, other: &Self) -> bool {
-        self.key == other.key && self.remaining == other.remaining
+        self.key == other.key && self.remaining == other.remaining && self.started == other.started
     }
 }

@@ -152,6 +152,10 @@
 //!   others are waiting, the mark lasts at least as long as they count as alive.
 //! * The holder's mark belongs to a running attempt until that release. [`Backend::mark`] doesn't
 //!   report it, and [`Backend::result`] doesn't delete it.
+//! * A mark keeps the [`MarkLabel`] of its acquire request. But if the key has other marks, it
+//!   gets their header, or none if they have none, and [`AcquireReply::header`] returns that. A
+//!   holder's release with [`AttemptEnd::Interrupted`] sets the label again, because the mark may
+//!   have expired. A backend that ignores labels can't refuse another request at a mark.
 
 mod caller_connection;
 mod capability;
@@ -176,7 +180,7 @@ mod snapshot;
 use std::fmt;
 use std::future::Future;
 use std::pin::Pin;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 pub use caller_connection::CallerConnections;
 pub(crate) use caller_connection::{CallerConnection, FindConnection, Pending, Repeat};
@@ -198,7 +202,7 @@ pub use snapshot::{Held, Holder, RenewalState, Snapshot, WaitingTicket};
 
 pub use crate::error::{BackendError, BackendErrorKind};
 use crate::health::Health;
-pub use crate::stored::{AttemptEnd, StoredResult};
+pub use crate::stored::{AttemptEnd, MarkLabel, StoredResult};
 pub use crate::token::ProcessId;
 
 /// The version of the record that this library writes. Records of newer versions are shown and never deleted.
@@ -340,6 +344,13 @@ pub trait Backend: fmt::Debug + Send + Sync + 'static {
     /// Returns the time until the last [mark](self#marks) of an interrupted attempt expires, or
     /// `None` if there is none. This must be read-only.
     fn mark(&self, record: &str) -> BoxFuture<Result<Option<Duration>, BackendError>> {
+        let _ = record;
+        Box::pin(std::future::ready(Ok(None)))
+    }
+
+    /// Reads what a list has as [`InterruptedKey::started`]. Only for backends of this crate.
+    #[doc(hidden)]
+    fn mark_start(&self, record: &str) -> BoxFuture<Result<Option<SystemTime>, BackendError>> {
         let _ = record;
         Box::pin(std::future::ready(Ok(None)))
     }

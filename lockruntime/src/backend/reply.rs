@@ -22,6 +22,9 @@ pub struct AcquireReply {
     pub last: u64,
     /// The ticket holds the lock, and another ticket has a [mark](super#marks). [`new`](Self::new) sets this to `false`.
     pub interrupted: bool,
+    /// With `interrupted`: the [header](super::MarkLabel::header) of the other marks, if one of
+    /// them has a header.
+    pub header: Option<Arc<[u8]>>,
 }
 
 impl AcquireReply {
@@ -32,6 +35,7 @@ impl AcquireReply {
             outcome,
             last,
             interrupted: false,
+            header: None,
         }
     }
 }

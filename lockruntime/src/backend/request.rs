@@ -7,7 +7,7 @@ use std::time::Duration;
 use super::{BackendError, Holder, Patience};
 use crate::options::{Defaults, Mode, Sharing};
 use crate::os::clock;
-use crate::stored::{AttemptEnd, StoredResult};
+use crate::stored::{AttemptEnd, MarkLabel, StoredResult};
 use crate::token::{FencingToken, OwnerToken, ProcessId};
 
 /// Acquires the lock, or joins its queue.
@@ -33,6 +33,8 @@ pub struct AcquireRequest {
     pub waited_as: Option<u64>,
     /// The TTL of the [mark](super#marks) to set if the ticket holds the lock after this request.
     pub mark: Option<Duration>,
+    /// What that mark remembers.
+    pub label: MarkLabel,
     /// How long the lock lasts without a renewal.
     pub lease: Duration,
     /// In queue mode: how long this process's tickets in this queue stay alive without a heartbeat, counted from now.
@@ -70,6 +72,7 @@ impl AcquireRequest {
             once: false,
             waited_as: None,
             mark: None,
+            label: MarkLabel::default(),
             lease,
             presence_timeout: timing.presence(),
             valid: timing.waiting_request_timeout(lease),
@@ -174,6 +177,8 @@ pub struct ReleaseRequest {
     pub result: Option<StoredResult>,
     /// How the attempt finished, if the ticket may have a [mark](super#marks).
     pub attempt: Option<AttemptEnd>,
+    /// With [`AttemptEnd::Interrupted`]: what the ticket's mark remembers.
+    pub label: MarkLabel,
     /// The timeout for the reply.
     pub timeout: Duration,
     #[allow(
@@ -203,6 +208,7 @@ impl ReleaseRequest {
             keep: None,
             result: None,
             attempt: None,
+            label: acquire.label.clone(),
             queued_as: None,
             timeout: acquire.valid,
             patience: Patience::default(),

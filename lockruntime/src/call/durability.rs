@@ -20,7 +20,7 @@ use crate::stored::OnceCall;
 use crate::watchdog::Watchdog;
 
 pub(super) fn is_needed(spec: &CallSpec) -> bool {
-    let refuses = |call: &OnceCall| call.options.on_interrupted == OnInterrupted::Refuse;
+    let refuses = |call: &OnceCall| call.options.on_interrupted == Some(OnInterrupted::Refuse);
     spec.once.as_deref().is_some_and(refuses)
 }
 

@@ -29,10 +29,11 @@ mod with_sqlx {
     use crate::cli::table_lock::{self, TableLock};
     use crate::cli::{NO_REPLY, Stop, USAGE_ERROR};
     use crate::error::{BackendError, BackendErrorKind, ConfigError, LockError};
+    use crate::health::Finding;
     use crate::manager::LockManager;
     use crate::net::lock_url::slipped;
     use crate::report::explain;
-    use crate::schema::checks;
+    use crate::schema::{FOR_WITHIN, checks};
     use crate::stored::StoredResult;
     use crate::transaction::Database;
 
@@ -183,7 +184,10 @@ mod with_sqlx {
         }
         let schema = match only_within {
             true => ("schema", Ok(checks::ONLY_WITHIN.to_owned())),
-            false => ("schema", checks::migrations(&checks::missing(&applied))),
+            false => (
+                "schema",
+                checks::migrations(&applied, FOR_WITHIN).map_err(Finding::other),
+            ),
         };
         let all = std::iter::once(schema)
             .chain(sweep)

@@ -202,18 +202,21 @@ pub enum LockError {
         /// The stored value.
         value: StoredValue,
     },
-    /// A `once` call found that its key was already used successfully with a different
-    /// `fingerprint`. The function didn't run again.
-    #[error(
-        "lock {key:?}: this key was already used with a different fingerprint; use a new key for \
-         a different request"
-    )]
+    /// A `once` call found that its key was already used with a different `fingerprint`. The
+    /// function didn't run again.
+    ///
+    /// **Check the earlier request before you send this one with a new key**, because both would
+    /// then be paid. Retries also get this error if a deploy has changed what the fingerprint reads.
+    #[error("lock {key:?}: {}", other_request(*.interrupted))]
     #[non_exhaustive]
     OtherRequest {
         /// The key of the call.
         key: LockKey,
         /// The mode of the call.
         mode: Mode,
+        /// Whether the earlier attempt was interrupted, so that its outcome is unknown. Otherwise
+        /// it has succeeded.
+        interrupted: bool,
     },
     /// A `once` call found a stored result or claim, so its function didn't run, but there is no
     /// value to return.
@@ -249,7 +252,7 @@ pub enum LockError {
         /// The duration that was refused.
         lease: Duration,
         /// The longest duration that this backend allows: 24 h, or 60 s on a quorum. For `once`,
-        /// the limit is a year.
+        /// the limit is a year, apart from "forever".
         longest: Duration,
     },
     /// No lock manager is set for this call.
@@ -655,6 +658,18 @@ fn busy_details(waiting: Option<u64>, remaining: Option<Duration>) -> String {
     queue.into_iter().chain(lease).collect()
 }
 
+/// The message of [`LockError::OtherRequest`], after the key.
+fn other_request(interrupted: bool) -> &'static str {
+    if interrupted {
+        "this key was already used with a different fingerprint, and the outcome of that attempt \
+         is unknown, because it was interrupted. Retry the earlier request unchanged, or check \
+         what it did, and record the answer with lockctl resolve"
+    } else {
+        "this key was already used with a different fingerprint, and that request has succeeded. \
+         Check what it did before you use a new key, because the work would then be done again"
+    }
+}
+
 /// The message of [`LockError::NoResult`], after the key.
 fn no_result(reason: &str, claimed: bool) -> String {
     match claimed {
@@ -694,7 +709,10 @@ fn invalid_length(what: &str, length: Duration, longest: Duration) -> String {
         // it has no minimum
         "min_hold" => format!("min_hold must be at most {longest}, got {length:?}"),
         "once" => {
-            format!("the TTL of a `once` result must be between 1 ms and {longest}, got {length:?}")
+            format!(
+                "the TTL of a `once` result must be between 1 ms and {longest}, got {length:?}; \
+                 to keep results forever, pass `Duration::MAX`"
+            )
         }
         "extend" => {
             format!("an extended lease must be between {shortest} ms and {longest}, got {length:?}")

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 #[cfg(any(feature = "cli", feature = "dashboard"))]
 use crate::backend::Held;
-use crate::backend::{Patience, ReleaseRequest, Released};
+use crate::backend::{MarkLabel, Patience, ReleaseRequest, Released};
 use crate::error::LockError;
 use crate::manager::LockManager;
 use crate::options::{Mode, Sharing};
@@ -49,6 +49,7 @@ impl LockManager {
                 keep: None,
                 result: None,
                 attempt: None,
+                label: MarkLabel::default(),
                 queued_as: None,
                 timeout: EVICTION,
                 patience: Patience::default(),

@@ -25,8 +25,8 @@ impl LockManager {
     ///
     /// # Errors
     ///
-    /// [`BackendError`] if the database can't be reached, or if the role isn't allowed to apply a
-    /// missing migration that locks need.
+    /// [`BackendError`] if the database can't be reached, if the role isn't allowed to apply a
+    /// missing migration, or if a long transaction, such as a backup, keeps one from its tables.
     pub async fn migrate(&self) -> Result<usize, BackendError> {
         self.watchdog().call(|backend| backend.migrate()).await
     }

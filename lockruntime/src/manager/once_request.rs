@@ -62,6 +62,8 @@ pub struct OnceRequest<'a, Choice = OnInterrupted> {
     pub(super) request: LockRequest<'a>,
     pub(super) options: OnceOptions,
     pub(super) fingerprint: Option<&'a str>,
+    /// See [`OnceCall::set_request`].
+    marked_as: Option<&'a [u8]>,
     choice: PhantomData<Choice>,
 }
 
@@ -96,7 +98,8 @@ impl<'a> LockRequest<'a> {
     /// function, in all processes. See [`guide::once`](crate::guide::once) for what happens after a
     /// failure.
     ///
-    /// * The TTL counts from when the lock was acquired. It must be between 1 ms and a year, or the
+    /// * The TTL counts from when the lock was acquired. `Duration::MAX` is the attribute's
+    ///   `"forever"`, which lasts 100 years. Any other TTL must be between 1 ms and a year, or the
     ///   call returns [`LockError::InvalidLease`].
     /// * The value can be up to 256 KiB of JSON. The first call still returns a larger value, but
     ///   later calls return [`LockError::NoResult`].
@@ -112,6 +115,7 @@ impl<'a> LockRequest<'a> {
             request: self,
             options: OnceOptions::new(keep),
             fingerprint: None,
+            marked_as: None,
             choice: PhantomData,
         }
     }
@@ -121,7 +125,8 @@ impl<'a, Choice> OnceRequest<'a, Choice> {
     /// Sets the data that a retry must not change, such as the amount and the payee.
     ///
     /// If the stored result has a different fingerprint, the call returns
-    /// [`LockError::OtherRequest`]. Only a hash of `text` is stored.
+    /// [`LockError::OtherRequest`]. With [`OnInterrupted::Run`], it does so at the mark of an
+    /// interrupted attempt too. Only a hash of `text` is stored.
     pub fn fingerprint(mut self, text: &'a str) -> Self {
         self.fingerprint = Some(text);
         self
@@ -133,11 +138,12 @@ impl<'a, Choice> OnceRequest<'a, Choice> {
     /// With [`OnInterrupted::Refuse`], **call [`start_effect`](crate::start_effect) before the work
     /// that must never repeat**, or an `Err` permits a retry. Only the attribute can check that.
     pub fn on_interrupted(mut self, on_interrupted: OnInterrupted) -> OnceRequest<'a> {
-        self.options.on_interrupted = on_interrupted;
+        self.options.on_interrupted = Some(on_interrupted);
         OnceRequest {
             request: self.request,
             options: self.options,
             fingerprint: self.fingerprint,
+            marked_as: self.marked_as,
             choice: PhantomData,
         }
     }
@@ -153,6 +159,13 @@ impl<'a, Choice> OnceRequest<'a, Choice> {
     #[cfg(any(feature = "actix", feature = "axum"))]
     pub(crate) fn in_middleware(mut self) -> Self {
         self.options.is_middleware = true;
+        self
+    }
+
+    /// The JSON by which a mark recognizes a retry of this request.
+    #[cfg(any(feature = "actix", feature = "axum"))]
+    pub(crate) fn marked_as(mut self, json: &'a [u8]) -> Self {
+        self.marked_as = Some(json);
         self
     }
 
@@ -222,6 +235,9 @@ impl<'a, Choice> OnceRequest<'a, Choice> {
         let call = Arc::new(OnceCall::new(self.options));
         if let Some(text) = self.fingerprint {
             call.set_fingerprint(text);
+        }
+        if let Some(json) = self.marked_as {
+            call.set_request(json);
         }
         let (format, _) = <Result<T, E> as OnceOutput>::format();
         let function = Box::pin(stored(Arc::clone(&call), format, function));

@@ -114,9 +114,10 @@ impl LockManager {
     /// **must not move money**, because nothing protects a charge that it sends.
     ///
     /// * [`Resolution::Done`] stores its value as the result, for the mark's remaining TTL. The
-    ///   value must have the type that the function stores, and it gets no fingerprint. If JSON
-    ///   can't represent it, or needs over 256 KiB, this logs a warning and only stores the
-    ///   success, so retries get [`LockError::NoResult`].
+    ///   value must have the type that the function stores. It gets the fingerprint of the
+    ///   interrupted request, if the mark has one. If JSON can't represent it, or needs over
+    ///   256 KiB, this logs a warning and only stores the success, so retries get
+    ///   [`LockError::NoResult`].
     /// * [`Resolution::NotDone`] lets the next call run the function. **Never return it just
     ///   because a lookup finds nothing**: the request may still arrive, and a lookup can lag or
     ///   leave out scheduled payments. It needs a person's decision, or a bank's guarantee, such as
@@ -221,12 +222,12 @@ impl LockManager {
             let read_at = clock::now();
             let (result, resolved) = match ask.await {
                 Ok(Resolution::Done(json)) => {
-                    // A holder's result would replace a late one, which also has its fingerprint.
+                    // A holder's result would replace a late one, which has the real value.
                     let stored = self.result_ttl(key.clone()).await;
                     if stored.map_err(LockError::after_work)?.is_some() {
                         return Ok(Ok(Resolved::NotMarked));
                     }
-                    let text = write.call.text(json);
+                    let text = write.call.text_for_mark(json);
                     (Some(StoredResult { text, keep: ttl }), Resolved::Done)
                 }
                 Ok(Resolution::NotDone) => (None, Resolved::NotDone),

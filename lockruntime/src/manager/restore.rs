@@ -24,7 +24,7 @@ use crate::backend::{Listing, Replaced};
 use crate::error::{BackendError, LockError};
 use crate::key::LockKey;
 use crate::os::clock::{self, Moment};
-use crate::stored::{LARGE_RESULT, StoredResult};
+use crate::stored::{LARGE_RESULT, MarkLabel, StoredResult};
 
 /// For how long a command that is killed keeps its keys locked. It outlasts the stall that
 /// `lockctl` waits for.
@@ -91,10 +91,12 @@ impl LockManager {
         &self,
         key: &LockKey,
         ttl: Duration,
+        label: MarkLabel,
     ) -> Result<Found, LockError> {
         let started = clock::now();
         // Invariant 4.
         let write = Write::new("restore", ttl);
+        write.call.set_label(label);
         self.restore(key, write, |write| write.interrupt(started))
             .await
     }

@@ -175,6 +175,16 @@ impl LockManager {
             .await
     }
 
+    /// When the attempt of that mark started.
+    #[cfg(feature = "cli")]
+    pub(crate) async fn mark_start(
+        &self,
+        key: LockKey,
+    ) -> Result<Option<std::time::SystemTime>, LockError> {
+        self.ask_about(key, |backend, record| backend.mark_start(record))
+            .await
+    }
+
     pub(crate) async fn result_ttl(&self, key: LockKey) -> Result<Option<Duration>, LockError> {
         self.ask_about(key, |backend, record| backend.result(record, false))
             .await

@@ -13,9 +13,9 @@ use crate::key::LockKey;
 use crate::options::{
     AcquireOptions, LONGEST_LEASE, Mode, OnInterrupted, OnLost, SHORTEST_LEASE, Sharing,
 };
-use crate::stored::OnceCall;
+use crate::stored::{FOREVER, OnceCall};
 
-/// The longest time for which a result is kept.
+/// The longest time for which a result is kept, apart from [`FOREVER`].
 pub(crate) const LONGEST: Duration = Duration::from_secs(365 * 24 * 60 * 60);
 
 /// A key with the template that it was filled from.
@@ -146,7 +146,9 @@ impl LockManager {
                 what: "`once`",
             });
         }
-        if call.options.on_interrupted == OnInterrupted::Refuse && !self.inner.capabilities.marks {
+        if call.options.on_interrupted == Some(OnInterrupted::Refuse)
+            && !self.inner.capabilities.marks
+        {
             return Err(LockError::Unsupported {
                 key: spec.key,
                 mode: spec.mode,
@@ -154,7 +156,9 @@ impl LockManager {
             });
         }
         let lease = call.options.keep;
-        if !(Duration::from_millis(1)..=LONGEST).contains(&lease) {
+        // An operator's copy of a mark can have any part of "forever" left.
+        let is_too_long = lease > LONGEST && lease != FOREVER && !call.has_given_label();
+        if lease < Duration::from_millis(1) || is_too_long {
             return Err(LockError::InvalidLease {
                 key: spec.key,
                 mode: spec.mode,

@@ -107,7 +107,7 @@ impl LockRequest<'_> {
 
     fn within(&self, mode: Mode, once: Option<OnceCall>) -> Result<WithinCall, LockError> {
         let mut specs = self.specs(mode)?;
-        let refuses = |once: &OnceCall| once.options.on_interrupted == OnInterrupted::Refuse;
+        let refuses = |once: &OnceCall| once.options.on_interrupted == Some(OnInterrupted::Refuse);
         let interrupted = once.as_ref().is_some_and(refuses);
         let option = needs_storage(&self.options).or(interrupted.then_some("on_interrupted"));
         if let (Some(option), (Some(spec), _)) = (option, specs.first()) {

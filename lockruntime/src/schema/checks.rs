@@ -39,21 +39,24 @@ pub(crate) fn sweep(days: u32) -> Result<String, Finding> {
     )))
 }
 
-/// The numbers of the migrations that aren't among these.
-pub(crate) fn missing(applied: &[i32]) -> Vec<u16> {
-    let all = MIGRATIONS.iter().map(|migration| migration.number);
-    (all.filter(|number| !applied.contains(&(*number).into()))).collect()
-}
-
-/// Judges the result of [`missing`].
-pub(crate) fn migrations(missing: &[u16]) -> Result<String, Finding> {
-    let missing = Vec::from_iter(missing.iter().map(u16::to_string));
+/// Says which of the migrations up to `needed` aren't among those that are `applied`.
+pub(crate) fn migrations(applied: &[i32], needed: u16) -> Result<String, String> {
+    let is_missing = |number: &u16| !applied.contains(&(*number).into());
+    let missing: Vec<_> = (1..=needed)
+        .filter(is_missing)
+        .map(|it| it.to_string())
+        .collect();
     let migrations = match &*missing {
+        [] if applied.len() < MIGRATIONS.len() => {
+            return Ok(
+                "the migrations that `within` and `transaction` need are applied".to_owned(),
+            );
+        }
         [] => return Ok("all migrations are applied".to_owned()),
         [one] => format!("migration {one}"),
         several => format!("migrations {}", several.join(", ")),
     };
-    Err(Finding::other(format!(
+    Err(format!(
         "the database is missing {migrations}; as its owner, run `{APPLY}`"
-    )))
+    ))
 }

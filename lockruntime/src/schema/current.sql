@@ -238,7 +238,11 @@ CREATE TABLE lockruntime.locks (
     last    bigint NOT NULL, -- the last arrival number or fencing token
     expires bigint NOT NULL, -- when the row may go; changes once an hour at most, so that most updates leave the index alone
     id      bytea PRIMARY KEY,
-    key     bytea NOT NULL   -- the lock's full name, such as lib_lock:app:prod:boleto:42
+    key     bytea NOT NULL,  -- the lock's full name, such as lib_lock:app:prod:boleto:42
+    -- For a crowd, which is 16 holders or more. Every grant changes `last`, so one that doesn't count its holder causes a recount.
+    counted     bigint, -- the next two columns are valid while this equals `last`
+    crowd       bigint, -- how many rows the key has in `holders`
+    crowd_until bigint  -- none of their leases ends earlier
 ) WITH (fillfactor = 80, autovacuum_vacuum_scale_factor = 0.02, vacuum_truncate = false);
 CREATE INDEX locks_expires ON lockruntime.locks (expires);
 
@@ -292,6 +296,8 @@ CREATE TABLE lockruntime.marks (
     ended   boolean NOT NULL, -- the attempt is known to be over, even if its ticket still holds the lock
     id      bytea NOT NULL,
     ticket  text COLLATE "C" NOT NULL,
+    started bigint, -- by the client's clock
+    header  bytea,  -- names the request; only the client reads it
     PRIMARY KEY (id, ticket, ended)
 ) WITH (autovacuum_vacuum_scale_factor = 0, autovacuum_vacuum_threshold = 1000, vacuum_truncate = false);
 CREATE INDEX marks_expires ON lockruntime.marks (expires);
@@ -390,15 +396,35 @@ BEGIN
     RETURN number;
 END $$;
 
--- Removes the holders whose lease is over, and describes the others.
+-- Returns the next arrival number, or with `held_until` the fencing token of a new holder, whom it counts.
+CREATE FUNCTION lockruntime.take_number(k bytea, now bigint, held_until bigint) RETURNS bigint LANGUAGE plpgsql AS $$
+DECLARE
+    number bigint;
+BEGIN
+    UPDATE lockruntime.locks
+    SET last = greatest(last + 1, now), expires = CASE WHEN expires < now + 3600000000 THEN now + 7200000000 ELSE expires END,
+        counted = CASE WHEN counted = last THEN greatest(last + 1, now) END,
+        crowd = crowd + (held_until IS NOT NULL)::integer, crowd_until = least(crowd_until, held_until)
+    WHERE id = k RETURNING last INTO STRICT number;
+    RETURN number;
+END $$;
+
+-- Removes the holders whose lease is over, and describes the others. For a crowd, both ends may be too early.
 CREATE FUNCTION lockruntime.holding(k bytea, now bigint, OUT holders bigint, OUT present bigint, OUT first_end bigint, OUT last_end bigint)
 LANGUAGE plpgsql AS $$
+DECLARE
+    is_crowd boolean;
 BEGIN
-    LOOP
-        SELECT count(*), min(sharing), min(until), max(until) INTO holders, present, first_end, last_end FROM lockruntime.holders WHERE id = k;
-        EXIT WHEN holders = 0 OR first_end > now;
-        DELETE FROM lockruntime.holders WHERE id = k AND until <= now;
-    END LOOP;
+    SELECT count(*), min(sharing), min(until), max(until) INTO holders, present, first_end, last_end
+    FROM (SELECT sharing, until FROM lockruntime.holders WHERE id = k LIMIT 16) few;
+    is_crowd := holders = 16;
+    IF is_crowd THEN
+        SELECT crowd, least(crowd_until, first_end) INTO holders, first_end FROM lockruntime.locks WHERE id = k AND counted = last;
+    END IF;
+    IF holders = 0 OR first_end > now THEN RETURN; END IF;
+    DELETE FROM lockruntime.holders WHERE id = k AND until <= now;
+    SELECT count(*), min(sharing), min(until), max(until) INTO holders, present, first_end, last_end FROM lockruntime.holders WHERE id = k;
+    IF is_crowd THEN UPDATE lockruntime.locks SET counted = last, crowd = holders, crowd_until = first_end WHERE id = k; END IF;
 END $$;
 
 -- Whether one more ticket may hold the lock.
@@ -452,6 +478,7 @@ DECLARE
     alive bigint;
     fence bigint;
     ends bigint;
+    is_here boolean;
 BEGIN
     holders := h.holders; present := h.present; first_end := h.first_end; last_end := h.last_end;
     granted := 0; more := false;
@@ -480,12 +507,12 @@ BEGIN
         more := granted = 64;
         EXIT WHEN more;
         DELETE FROM lockruntime.waiters WHERE id = k AND number = head;
-        fence := lockruntime.next_number(k, now);
-        IF w.sharing IN (0, -1) AND left(w.ticket, 16) = releaser THEN
-            ends := now + w.lease;
+        is_here := w.sharing IN (0, -1) AND left(w.ticket, 16) = releaser;
+        ends := CASE WHEN is_here THEN now + w.lease ELSE least(now + w.lease, alive) END;
+        fence := lockruntime.take_number(k, now, ends);
+        IF is_here THEN
             here_ticket := w.ticket; here_number := head; here_token := fence;
         ELSE
-            ends := least(now + w.lease, alive);
             PERFORM lockruntime.wake(w.channel, w.ticket, head);
         END IF;
         INSERT INTO lockruntime.holders (token, until, lease, sharing, id, ticket, caller)
@@ -495,7 +522,7 @@ BEGIN
     END LOOP;
 END $$;
 
--- An acquire request for a key that somebody holds or waits for. The results are those of `acquire`.
+-- An acquire request for a key that somebody holds or waits for. The results are those of `acquire_batch`.
 CREATE FUNCTION lockruntime.contend(
     k bytea, now bigint, t text, queues boolean, wanted bigint, length bigint, alive_for bigint, most bigint, with_once boolean,
     wakes text, who bytea, OUT outcome text, OUT num bigint, OUT rank bigint, OUT remaining bigint
@@ -507,7 +534,8 @@ DECLARE
 BEGIN
     UPDATE lockruntime.holders SET until = greatest(until, now + length) WHERE id = k AND ticket = t AND until > now RETURNING token INTO num;
     IF FOUND THEN outcome := 'held'; RETURN; END IF;
-    IF wanted NOT IN (0, -1) THEN
+    -- All holders share the lock in the same way, so one that agrees is enough.
+    IF wanted NOT IN (0, -1) AND wanted <> (SELECT sharing FROM lockruntime.holders WHERE id = k LIMIT 1) THEN
         a := lockruntime.holding(k, now);
         IF lockruntime.differs(a.holders, a.present, wanted) THEN
             outcome := 'differs'; num := a.present;
@@ -524,7 +552,7 @@ BEGIN
     END IF;
     a := lockruntime.advance(k, now, mine, NULL);
     IF (a.head IS NULL OR a.head = mine) AND lockruntime.fits(a.holders, a.present, wanted) THEN
-        outcome := 'held'; num := lockruntime.next_number(k, now);
+        outcome := 'held'; num := lockruntime.take_number(k, now, now + length);
         INSERT INTO lockruntime.holders (token, until, lease, sharing, id, ticket, caller) VALUES (num, now + length, length, wanted, k, t, who);
         IF a.head IS NOT NULL THEN
             DELETE FROM lockruntime.waiters WHERE id = k AND number = mine;
@@ -546,7 +574,7 @@ BEGIN
     outcome := 'queued'; num := mine;
     IF mine IS NULL THEN
         IF a.head IS NULL THEN PERFORM lockruntime.stay(k, left(t, 16), now, alive_for); END IF;
-        num := lockruntime.next_number(k, now);
+        num := lockruntime.take_number(k, now, NULL);
         INSERT INTO lockruntime.waiters (number, lease, sharing, once, id, ticket, channel, caller)
         VALUES (num, length, wanted, with_once, k, t, wakes, who);
     END IF;
@@ -617,22 +645,25 @@ END $$;
 --   num       the fencing token, the arrival number, the holders' sharing, or the result's size
 --   rank      how many tickets are ahead; with 'busy', how many wait, if those are too many
 --   stored    the result, if it is small. Sending a large one could block while this transaction has mutexes
-CREATE FUNCTION lockruntime.acquire(
+--   found_header   with `interrupted`, the header of the other marks. The new mark inherits it, or its absence
+CREATE FUNCTION lockruntime.acquire_batch(
     patience bigint, ids bytea[], keys bytea[], tickets text[], latest bigint[], queues boolean[], sharings bigint[], leases bigint[],
-    presences bigint[], max_waiters bigint[], onces boolean[], waited_as bigint[], mark_for bigint[], channels text[], callers bytea[]
-) RETURNS TABLE (now bigint, outcome text, num bigint, rank bigint, remaining bigint, interrupted boolean, stored bytea)
+    presences bigint[], max_waiters bigint[], onces boolean[], waited_as bigint[], mark_for bigint[], channels text[], callers bytea[],
+    headers bytea[], starts bigint[]
+) RETURNS TABLE (now bigint, outcome text, num bigint, rank bigint, remaining bigint, interrupted boolean, stored bytea, found_header bytea)
 LANGUAGE plpgsql SET enable_seqscan = off SET enable_bitmapscan = off SET jit = off SET plan_cache_mode = force_generic_plan AS $$
 DECLARE
     give_up bigint := lockruntime.start_batch(patience);
     durable boolean := false;
     k bytea;
+    t text;
     c record;
     ignored text;
 BEGIN
     FOR i IN 1..cardinality(ids) LOOP
-        k := ids[i];
+        k := ids[i]; t := tickets[i];
         now := lockruntime.open_key(k, give_up);
-        outcome := NULL; num := NULL; rank := NULL; remaining := NULL; interrupted := false; stored := NULL;
+        outcome := NULL; num := NULL; rank := NULL; remaining := NULL; interrupted := false; stored := NULL; found_header := NULL;
         IF now IS NULL OR now > latest[i] THEN
             outcome := 'late';
         ELSIF onces[i] THEN
@@ -649,16 +680,24 @@ BEGIN
             IF num IS NOT NULL THEN
                 outcome := 'held';
                 INSERT INTO lockruntime.holders (token, until, lease, sharing, id, ticket, caller)
-                VALUES (num, now + leases[i], leases[i], sharings[i], k, tickets[i], callers[i]);
+                VALUES (num, now + leases[i], leases[i], sharings[i], k, t, callers[i]);
             ELSE
                 c := lockruntime.contend(
-                    k, now, tickets[i], queues[i], sharings[i], leases[i], presences[i], max_waiters[i], onces[i], channels[i], callers[i]);
+                    k, now, t, queues[i], sharings[i], leases[i], presences[i], max_waiters[i], onces[i], channels[i], callers[i]);
                 outcome := c.outcome; num := c.num; rank := c.rank; remaining := c.remaining;
             END IF;
             -- each way to 'held' writes a row; a transaction without a write wouldn't wait for the log
-            IF outcome = 'held' THEN
-                durable := true;
-                IF mark_for[i] IS NOT NULL THEN interrupted := lockruntime.set_mark(k, now, tickets[i], mark_for[i]); END IF;
+            durable := durable OR outcome = 'held';
+            IF outcome = 'held' AND mark_for[i] IS NOT NULL THEN
+                INSERT INTO lockruntime.marks (expires, ended, id, ticket, header, started)
+                SELECT now + mark_for[i], false, k, t, headers[i], starts[i] WHERE NOT EXISTS (SELECT FROM lockruntime.marks WHERE id = k);
+                IF NOT FOUND THEN
+                    SELECT header INTO found_header FROM lockruntime.marks
+                    WHERE id = k AND expires + 0 > now AND (ticket <> t OR ended) AND header IS NOT NULL ORDER BY expires + 0 LIMIT 1;
+                    interrupted := lockruntime.set_mark(k, now, t, mark_for[i]);
+                    UPDATE lockruntime.marks SET header = CASE WHEN interrupted THEN found_header ELSE headers[i] END, started = starts[i]
+                    WHERE id = k AND ticket = t AND NOT ended;
+                END IF;
             END IF;
         END IF;
         RETURN NEXT;
@@ -706,10 +745,11 @@ END $$;
 -- Also the request "withdraw".
 --   alone     the releasing process may get the next lock in this reply
 --   endings   'succeeded', 'failed', 'interrupted' or NULL
+--   headers, starts   for the mark of an interrupted attempt, which may have expired while its function ran
 --   outcome   'free', 'handed off', 'here', 'kept' or 'not held'
-CREATE FUNCTION lockruntime.release(
+CREATE FUNCTION lockruntime.release_batch(
     patience bigint, ids bytea[], tickets text[], withdraws boolean[], alone boolean[], keeps bigint[], endings text[], results bytea[],
-    result_keeps bigint[]
+    result_keeps bigint[], headers bytea[], starts bigint[]
 ) RETURNS TABLE (now bigint, outcome text, next_ticket text, next_number bigint, next_token bigint)
 LANGUAGE plpgsql SET enable_seqscan = off SET enable_bitmapscan = off SET jit = off SET plan_cache_mode = force_generic_plan AS $$
 DECLARE
@@ -718,6 +758,8 @@ DECLARE
     k bytea;
     t text;
     ends bigint;
+    shares boolean;
+    has_queue boolean;
     held boolean;
     withdrawn boolean;
     a record;
@@ -733,18 +775,37 @@ BEGIN
             withdrawn := FOUND;
         END IF;
         IF endings[i] IS NOT NULL OR results[i] IS NOT NULL THEN
-            PERFORM lockruntime.end_attempt(k, now, t, endings[i], results[i], result_keeps[i]);
             durable := true;
+            -- The usual case of `end_attempt`: the holder stores the key's first result, and nobody waits.
+            INSERT INTO lockruntime.results (until, expires, id, result)
+            SELECT now + result_keeps[i], now + result_keeps[i], k, results[i] FROM lockruntime.holders
+            WHERE endings[i] = 'succeeded' AND results[i] IS NOT NULL AND id = k AND ticket = t AND until > now
+                AND NOT EXISTS (SELECT FROM lockruntime.waiters WHERE id = k)
+            ON CONFLICT (id) DO NOTHING;
+            IF FOUND THEN
+                DELETE FROM lockruntime.marks WHERE id = k;
+            ELSE
+                PERFORM lockruntime.end_attempt(k, now, t, endings[i], results[i], result_keeps[i]);
+                IF endings[i] = 'interrupted' THEN
+                    UPDATE lockruntime.marks SET header = headers[i], started = starts[i] WHERE id = k AND ticket = t AND ended;
+                END IF;
+            END IF;
         END IF;
         IF keeps[i] IS NOT NULL THEN
             UPDATE lockruntime.holders SET until = now + keeps[i] WHERE id = k AND ticket = t AND until > now;
-            IF FOUND THEN outcome := 'kept'; durable := true; RETURN NEXT; CONTINUE; END IF;
+            IF FOUND THEN
+                UPDATE lockruntime.locks SET crowd_until = now + keeps[i] WHERE id = k AND crowd_until > now + keeps[i];
+                outcome := 'kept'; durable := true; RETURN NEXT; CONTINUE;
+            END IF;
         END IF;
-        DELETE FROM lockruntime.holders WHERE id = k AND ticket = t RETURNING until INTO ends;
+        DELETE FROM lockruntime.holders WHERE id = k AND ticket = t
+        RETURNING until, sharing NOT IN (0, -1), EXISTS (SELECT FROM lockruntime.waiters WHERE id = k) INTO ends, shares, has_queue;
         held := FOUND AND ends > now;
         outcome := CASE WHEN held THEN 'free' ELSE 'not held' END;
+        IF shares THEN UPDATE lockruntime.locks SET crowd = crowd - 1 WHERE id = k AND counted = last; END IF;
         -- even if there was nothing to release: the ticket may have been in front of others
-        IF withdrawn OR EXISTS (SELECT FROM lockruntime.waiters WHERE id = k) THEN
+        IF has_queue IS NULL THEN has_queue := EXISTS (SELECT FROM lockruntime.waiters WHERE id = k); END IF;
+        IF withdrawn OR has_queue THEN
             a := lockruntime.advance(k, now, NULL, CASE WHEN held AND alone[i] THEN left(t, 16) END);
             IF a.here_ticket IS NOT NULL THEN
                 outcome := 'here'; durable := true;
@@ -756,6 +817,29 @@ BEGIN
         RETURN NEXT;
     END LOOP;
     ignored := lockruntime.commit_as(durable);
+END $$;
+
+-- The two requests as clients without headers send them. The new functions have their own names, so that an older migration
+-- that is applied again can't make them drop headers.
+CREATE FUNCTION lockruntime.acquire(
+    patience bigint, ids bytea[], keys bytea[], tickets text[], latest bigint[], queues boolean[], sharings bigint[], leases bigint[],
+    presences bigint[], max_waiters bigint[], onces boolean[], waited_as bigint[], mark_for bigint[], channels text[], callers bytea[]
+) RETURNS TABLE (now bigint, outcome text, num bigint, rank bigint, remaining bigint, interrupted boolean, stored bytea)
+LANGUAGE plpgsql AS $$
+BEGIN
+    RETURN QUERY SELECT b.now, b.outcome, b.num, b.rank, b.remaining, b.interrupted, b.stored FROM lockruntime.acquire_batch(
+        patience, ids, keys, tickets, latest, queues, sharings, leases, presences, max_waiters, onces, waited_as, mark_for, channels,
+        callers, NULL, NULL) b;
+END $$;
+
+CREATE FUNCTION lockruntime.release(
+    patience bigint, ids bytea[], tickets text[], withdraws boolean[], alone boolean[], keeps bigint[], endings text[], results bytea[],
+    result_keeps bigint[]
+) RETURNS TABLE (now bigint, outcome text, next_ticket text, next_number bigint, next_token bigint)
+LANGUAGE plpgsql AS $$
+BEGIN
+    RETURN QUERY SELECT * FROM lockruntime.release_batch(
+        patience, ids, tickets, withdraws, alone, keeps, endings, results, result_keeps, NULL, NULL);
 END $$;
 
 -- ---- operators and upkeep

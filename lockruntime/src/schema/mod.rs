@@ -4,8 +4,9 @@
 //! your own migration tool, copy each of [`MIGRATIONS`] into it. A service that only uses `within`
 //! needs only [`WITHIN`].
 //!
-//! Everything is in the `lockruntime` schema. A migration only adds objects, or replaces a
-//! function's body with one that serves the same callers, so running instances keep working.
+//! Everything is in the `lockruntime` schema. A migration only adds objects and nullable columns, or
+//! replaces a function's body with one that serves the same callers, so running instances keep
+//! working.
 
 #[cfg(feature = "postgres-no-provider")]
 pub(crate) mod checks;
@@ -49,7 +50,17 @@ pub const MIGRATIONS: &[Migration] = &[
         name: "claims",
         sql: include_str!("0004_claims.sql"),
     },
+    Migration {
+        number: 5,
+        name: "headers",
+        sql: include_str!("0005_headers.sql"),
+    },
 ];
+
+/// The last migration that the backend `postgres://` needs.
+pub(crate) const FOR_BACKEND: u16 = 5;
+/// The last migration that `within` needs. `transaction` needs no later one either.
+pub(crate) const FOR_WITHIN: u16 = 4;
 
 /// The contents of `within.sql`: the subset of the migrations that `within`, its sweep and
 /// `lockctl` need. It has no `BEGIN` or `COMMIT`.
@@ -65,11 +76,12 @@ mod tests {
     use super::*;
 
     /// Databases have these, and don't apply them again. To change the schema, add a migration, and its hash here.
-    const PINNED: [&str; 4] = [
+    const PINNED: [&str; 5] = [
         "683d6aff2f69fb267980315d631df9c7cd9d97285085afeae068b21064c176a2",
         "de714667b4dfd025a54a10a080202259bb5a9f5bd24d51b3d454fc74476b56ed",
         "ee78c713562506c242898f4486826a74d16b7daf7ca56883867ddfa2b782d970",
         "20bf8b143eae1db885017e4969d2cbfaa80d247713bad884e82900bb188f5d43",
+        "d6f14c01dba2242d7ccd0dc3462f683fdcab224404b14e64f133656845dc3242",
     ];
 
     #[test]

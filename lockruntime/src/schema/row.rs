@@ -44,5 +44,7 @@ impl AsRef<[u8]> for RowId {
 pub(crate) fn interval(time: Duration) -> String {
     // PostgreSQL before 15 refuses more than 2^31 of one unit
     let millis = millis_up(time);
-    format!("{}.{:03} seconds", millis / 1_000, millis % 1_000)
+    let hours = millis / 3_600_000;
+    let seconds = millis / 1_000 % 3_600;
+    format!("{hours} hours {seconds}.{:03} seconds", millis % 1_000)
 }

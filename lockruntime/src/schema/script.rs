@@ -11,6 +11,7 @@ pub(crate) const BEGIN: &str = "BEGIN ISOLATION LEVEL READ COMMITTED";
 pub(crate) const ISOLATION: &str = "SET TRANSACTION ISOLATION LEVEL READ COMMITTED";
 /// How many migrations the [`script`] has applied in this transaction.
 pub(crate) const COUNT: &str = "SELECT current_setting('lockruntime.applied') AS reply";
+const NOTE_COUNT: &str = "PERFORM set_config('lockruntime.applied', applied::text, true);";
 
 /// The shell command that applies migration `first` again. It repeats the later migrations in the
 /// same transaction, because they replace functions that `first` would otherwise revert.
@@ -26,33 +27,46 @@ pub(crate) fn reapply_command(first: u16) -> String {
 
 /// One statement that applies the migrations that the database lacks. For the others, it takes no lock on a table.
 ///
-/// If the database has the migration `enough`, a connection that may not apply a later one applies none, and gets no error.
+/// The migrations after `enough` are optional. If the connection may not apply them, or can't lock
+/// their tables, it skips them without an error.
 pub(crate) fn script(enough: Option<u16>) -> String {
-    let mut steps = String::new();
+    let mut required = String::new();
+    let mut optional = String::new();
     for migration in MIGRATIONS {
         let (number, sql) = (migration.number, migration.sql);
+        let is_required = enough.is_none_or(|enough| number <= enough);
         _ = writeln!(
-            steps,
-            "IF {number} <> ALL (present) THEN applied := applied + 1; EXECUTE $migration$\n{sql}$migration$; END IF;"
+            if is_required {
+                &mut required
+            } else {
+                &mut optional
+            },
+            "IF {number} <> ALL (present) THEN step := {number}; EXECUTE $migration$\n{sql}$migration$; \
+             applied := applied + 1; END IF;"
         );
     }
-    let excuse = enough.map_or(String::new(), |enough| {
-        format!(
-            "EXCEPTION WHEN insufficient_privilege OR read_only_sql_transaction THEN
-    IF {enough} <> ALL (present) THEN RAISE; END IF;
-    PERFORM set_config('lockruntime.applied', '0', true);
+    if !optional.is_empty() {
+        // The handler also rolls the setting back, so it only counts what stays applied.
+        optional = format!(
+            "BEGIN
+{optional}{NOTE_COUNT}
+EXCEPTION WHEN insufficient_privilege OR read_only_sql_transaction OR lock_not_available THEN NULL;
+END;
 "
-        )
-    });
+        );
+    }
     format!(
-        "DO $lockruntime$ DECLARE present integer[] := '{{}}'; applied integer := 0; BEGIN
+        "DO $lockruntime$ DECLARE present integer[] := '{{}}'; applied integer := 0; step integer; BEGIN
 -- Waits until no other transaction migrates. The number is \"lockrunt\" in ASCII.
 PERFORM pg_advisory_xact_lock(x'6c6f636b72756e74'::bigint);
 IF EXISTS (SELECT FROM pg_catalog.pg_tables WHERE schemaname = 'lockruntime' AND tablename = 'migrations') THEN
     present := ARRAY(SELECT number FROM lockruntime.migrations);
 END IF;
-{steps}PERFORM set_config('lockruntime.applied', applied::text, true);
-{excuse}END $lockruntime$;
+{required}{NOTE_COUNT}
+{optional}EXCEPTION WHEN insufficient_privilege THEN
+    IF step IS NULL THEN RAISE; END IF;
+    RAISE 'migration % is missing, and this role may not apply it: %', step, SQLERRM USING ERRCODE = SQLSTATE;
+END $lockruntime$;
 "
     )
 }

@@ -1,5 +1,6 @@
 //! What PostgreSQL's error codes mean, and what to do about them. The storage `postgres://`, `transaction` and `within` share this table.
 
+use super::FOR_BACKEND;
 use crate::error::BackendErrorKind as Kind;
 
 /// The command that applies the schema. Without the timeout, migration 1 could wait for an open
@@ -62,9 +63,9 @@ impl ServerError<'_> {
         self.is_conflict() || matches!(self.code, ABORTED | "55P03")
     }
 
-    /// Whether the schema, a table or a function doesn't exist.
+    /// Whether the schema, a table, a column or a function doesn't exist.
     pub(crate) fn lacks_schema(&self) -> bool {
-        matches!(self.code, "3F000" | "42P01" | "42883")
+        matches!(self.code, "3F000" | "42P01" | "42703" | "42883")
     }
 
     /// The error's kind, and advice, which may be empty. `None` for a code that says nothing about the library's needs: its meaning
@@ -103,7 +104,9 @@ impl ServerError<'_> {
             _ if self.lacks_schema() => (
                 Kind::Unsupported,
                 &format!(
-                    "the schema `lockruntime` is missing or too old: run `{APPLY}`, or call `lockruntime::transaction::migrate` or \
+                    "the schema `lockruntime` is missing or too old (postgres:// needs migration \
+                     {FOR_BACKEND}): as its owner, run `{APPLY}`, or call \
+                     `lockruntime::transaction::migrate` or \
                      `lockruntime::backend::postgres::migrate`. If part of the schema was dropped, \
                      see `lockctl schema --help`"
                 ),

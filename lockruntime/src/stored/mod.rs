@@ -9,6 +9,7 @@
 
 mod effects;
 mod function;
+mod mark;
 
 use std::fmt;
 use std::ops::Range;
@@ -22,6 +23,9 @@ use crate::options::OnInterrupted;
 use crate::os::clock::Moment;
 use effects::Effects;
 pub(crate) use function::Function;
+pub use mark::MarkLabel;
+use mark::Marks;
+pub(crate) use mark::Refusal;
 
 /// The largest value that is stored, in bytes of JSON.
 pub(crate) const LARGEST_VALUE: usize = 256 * 1_024;
@@ -29,6 +33,8 @@ pub(crate) const LARGEST_VALUE: usize = 256 * 1_024;
 pub(crate) const LARGE_RESULT: usize = 8 * 1_024;
 /// How many digits of its hash a fingerprint has.
 const FINGERPRINT: usize = 32;
+/// The TTL of `once = "forever"`, which is 100 years. The macro has the same constant.
+pub(crate) const FOREVER: Duration = Duration::from_secs(36_525 * 24 * 60 * 60);
 
 /// What the caller has set for a call with `once`.
 #[derive(Clone, Copy, Debug)]
@@ -36,7 +42,8 @@ pub(crate) struct OnceOptions {
     /// How long a result or a mark is kept after the lock was acquired.
     pub(crate) keep: Duration,
     pub(crate) function: Function,
-    pub(crate) on_interrupted: OnInterrupted,
+    /// Only a transaction can leave this out. Its work rolls back, so its mark binds no retry.
+    pub(crate) on_interrupted: Option<OnInterrupted>,
     pub(crate) largest_value: usize,
     /// The function is a middleware's call of a handler. That the middleware has begun says nothing about the handler's work.
     pub(crate) is_middleware: bool,
@@ -49,9 +56,9 @@ pub(crate) struct OnceOptions {
 impl OnceOptions {
     pub(crate) fn new(keep: Duration) -> Self {
         Self {
-            keep,
+            keep: keep.min(FOREVER),
             function: Function::default(),
-            on_interrupted: OnInterrupted::Run,
+            on_interrupted: None,
             largest_value: LARGEST_VALUE,
             is_middleware: false,
             takes_effects: true,
@@ -67,8 +74,7 @@ pub struct OnceCall {
     fingerprint: OnceLock<String>,
     /// The call's first arrival number. 0 if it hasn't been in the queue.
     waited_as: AtomicU64,
-    /// The storage had the mark of an earlier attempt when this call got the lock.
-    found_mark: AtomicBool,
+    marks: Marks,
     /// The function has begun, and hasn't returned an error.
     open: AtomicBool,
     /// A call inside the function was interrupted, so an error of the function may leave work half done.
@@ -124,7 +130,7 @@ impl OnceCall {
             options,
             fingerprint: OnceLock::new(),
             waited_as: AtomicU64::new(0),
-            found_mark: AtomicBool::new(false),
+            marks: Marks::default(),
             open: AtomicBool::new(false),
             interrupted_inside: AtomicBool::new(false),
             effects: Effects::default(),
@@ -142,6 +148,11 @@ impl OnceCall {
         drop(self.fingerprint.set(hash));
     }
 
+    /// Its hash, which is empty if the call has no fingerprint.
+    fn fingerprint(&self) -> &str {
+        self.fingerprint.get().map_or("", String::as_str)
+    }
+
     /// The call has joined the queue under this number.
     pub(crate) fn queued(&self, number: u64) {
         if self.waited_as().is_none() {
@@ -151,20 +162,6 @@ impl OnceCall {
 
     pub(crate) fn waited_as(&self) -> Option<u64> {
         Some(self.waited_as.load(Ordering::Relaxed)).filter(|number| *number > 0)
-    }
-
-    /// The storage has given this call the lock, and has said whether an earlier attempt was interrupted.
-    pub(crate) fn granted(&self, found_mark: bool) {
-        self.found_mark.store(found_mark, Ordering::SeqCst);
-    }
-
-    pub(crate) fn found_mark(&self) -> bool {
-        self.found_mark.load(Ordering::SeqCst)
-    }
-
-    /// Whether the function must not begin, because of an earlier attempt.
-    pub(crate) fn refuses(&self) -> bool {
-        self.found_mark() && self.options.on_interrupted == OnInterrupted::Refuse
     }
 
     /// The function begins. From now on, the attempt counts as interrupted until it has ended.
@@ -210,9 +207,8 @@ impl OnceCall {
             largest_value,
             ..
         } = self.options;
-        let fingerprint = self.fingerprint.get().map_or("", String::as_str);
         let json = json.filter(|json| json.len() <= largest_value);
-        let header = [function.name, " ", fingerprint, "\n"];
+        let header = [function.name, " ", self.fingerprint(), "\n"];
         let header_size: usize = header.map(str::len).iter().sum();
         let value_size = json.as_ref().map_or(0, Vec::len);
         let mut text = Vec::with_capacity(header_size + value_size + function::BLANK_LINE.len());
@@ -272,36 +268,61 @@ impl OnceCall {
 
     /// The value of an earlier call.
     pub(crate) fn value_of(&self, text: Arc<[u8]>) -> Result<StoredValue, Mismatch> {
-        let at = text.iter().position(|byte| *byte == b'\n').unwrap_or(0);
-        let head = String::from_utf8_lossy(text.get(..at).unwrap_or_default());
-        let (name, fingerprint) = head.split_once(' ').unwrap_or_default();
-        let (json, stored_by) = Function::read(text.get(at + 1..).unwrap_or_default());
-        // a call that doesn't name them accepts every result
-        let differ =
-            |theirs: &str, ours: &str| !theirs.is_empty() && !ours.is_empty() && theirs != ours;
+        let Parts {
+            name,
+            fingerprint,
+            json,
+            stored_by,
+        } = Parts::of(&text);
         if differ(name, self.options.function.name) {
+            let name = String::from_utf8_lossy(name);
             return Err(Mismatch::Function(format!("the function `{name}`")));
         }
         if let Some(other) = self.options.function.namesake(stored_by) {
             return Err(Mismatch::Function(other));
         }
-        if differ(
-            fingerprint,
-            self.fingerprint.get().map_or("", String::as_str),
-        ) {
+        if differ(fingerprint, self.fingerprint()) {
             return Err(Mismatch::Fingerprint);
         }
         if is_claim(&text) {
             return Err(Mismatch::Claim);
         }
-        let json = at + 1..at + 1 + json.len();
-        let is_own = name.is_empty() || name == self.options.function.name;
+        let is_own = name.is_empty() || name == self.options.function.name.as_bytes();
         Ok(StoredValue {
             is_replaceable: is_own && self.options.stores_with_lock && !self.options.is_middleware,
             text,
             json,
         })
     }
+}
+
+/// The parts of a result, or of a mark's header.
+struct Parts<'a> {
+    name: &'a [u8],
+    fingerprint: &'a [u8],
+    json: Range<usize>,
+    stored_by: Function,
+}
+
+impl<'a> Parts<'a> {
+    fn of(text: &'a [u8]) -> Self {
+        let at = text.iter().position(|byte| *byte == b'\n').unwrap_or(0);
+        let head = text.get(..at).unwrap_or_default();
+        let mut words = head.splitn(2, |byte| *byte == b' ');
+        let (name, fingerprint) = words.next().zip(words.next()).unwrap_or_default();
+        let (json, stored_by) = Function::read(text.get(at + 1..).unwrap_or_default());
+        Self {
+            name,
+            fingerprint,
+            json: at + 1..at + 1 + json.len(),
+            stored_by,
+        }
+    }
+}
+
+/// Compares two names or two fingerprints. One that is empty fits every other.
+fn differ(theirs: &[u8], ours: &str) -> bool {
+    !theirs.is_empty() && !ours.is_empty() && theirs != ours.as_bytes()
 }
 
 /// Why a result isn't one of this call.
@@ -339,6 +360,16 @@ impl StoredValue {
     pub(crate) fn into_text(self) -> Arc<[u8]> {
         self.text
     }
+}
+
+impl StoredValue {
+    fn of(text: Arc<[u8]>) -> Self {
+        Self {
+            json: Parts::of(&text).json,
+            text,
+            is_replaceable: false,
+        }
+    }
 
     /// The result with another value, but the same function and fingerprint.
     pub(crate) fn with_json(&self, json: &[u8]) -> Arc<[u8]> {
@@ -346,9 +377,7 @@ impl StoredValue {
         text.splice(self.json.clone(), json.iter().copied());
         text.into()
     }
-}
 
-impl StoredValue {
     /// `None` if the earlier call succeeded, but its value couldn't be stored.
     pub(crate) fn json(&self) -> Option<&[u8]> {
         (self.text.get(self.json.clone())).filter(|json| !json.is_empty())

@@ -234,7 +234,8 @@ pub enum Event<'a> {
     MarkFound {
         /// The lock and its call.
         lock: Subject<'a>,
-        /// The function doesn't run, because of `on_interrupted = "refuse"`.
+        /// The function doesn't run, because of `on_interrupted = "refuse"`, or because the mark
+        /// has another fingerprint.
         refused: bool,
     },
     /// A holder terminated a PostgreSQL connection whose transaction was still blocking the key.

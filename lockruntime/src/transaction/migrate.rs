@@ -15,8 +15,8 @@ use crate::schema::script;
 ///
 /// All instances of a service can call this at the same time, because they take turns. If the
 /// database already has everything that `transaction` needs, the pool's role only needs permission
-/// to read `lockruntime.migrations`. A role that isn't allowed to apply the other migrations skips
-/// them.
+/// to read `lockruntime.migrations`. It skips the other migrations if the role isn't allowed to
+/// apply them, or if a backup is using their tables.
 ///
 /// ```
 /// # use lockruntime::transaction::{AsDatabase, Driver};

@@ -12,7 +12,7 @@ use super::table::{Changed, Table};
 use super::window::Windows;
 use crate::acquisition::{Acquisition, CallSpec, Effects, Input, ManagerContext};
 use crate::backend::{
-    AcquireRequest, AttemptEnd, Backend, CallerConnection, CallerConnections, Patience,
+    AcquireRequest, AttemptEnd, Backend, CallerConnection, CallerConnections, MarkLabel, Patience,
     ReleaseRequest, WithdrawRequest,
 };
 use crate::os::clock::{self, Moment};
@@ -247,6 +247,7 @@ impl Shared {
             once: spec.once.is_some(),
             waited_as: spec.once.as_ref().and_then(|once| once.waited_as()),
             mark: acquisition.mark(),
+            label: acquisition.label(),
             max_waiters: acquisition.max_waiters(),
             lease: spec.lease,
             presence_timeout: self.presence(timing),
@@ -264,13 +265,18 @@ impl Shared {
         timing: &Timing,
     ) -> ReleaseRequest {
         let spec = &acquisition.spec;
+        let attempt = acquisition.attempt_end();
         ReleaseRequest {
             record: Arc::clone(&spec.record),
             ticket: acquisition.ticket,
             sharing: spec.sharing,
             keep,
             result: acquisition.result_to_store(clock::now()),
-            attempt: acquisition.attempt_end(),
+            attempt,
+            label: match &spec.once {
+                Some(once) if attempt == Some(AttemptEnd::Interrupted) => once.kept_label(),
+                Some(_) | None => MarkLabel::default(),
+            },
             queued_as: acquisition.was_queued().then(|| spec.holder.clone().into()),
             timeout: timing.request_timeout(spec.lease),
             patience: Patience::default(),

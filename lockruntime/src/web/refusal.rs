@@ -196,12 +196,18 @@ impl Refusal {
                 title: "Invalid key",
                 detail: "A value in this request is empty or invalid, so this step didn't start.",
             },
-            LockError::OtherRequest { .. } => Self {
+            LockError::OtherRequest { interrupted, .. } => Self {
                 status: 422,
                 name: "lock-other-request",
                 title: "Another request",
-                detail: "This key was already used for a request with different content, so this \
-                         step didn't start.",
+                detail: if *interrupted {
+                    "This key was already used for a request with different content, so this step \
+                     didn't start. The outcome of that request is unknown, so retry it unchanged, \
+                     or check what it did."
+                } else {
+                    "This key was already used for a request with different content, so this step \
+                     didn't start."
+                },
             },
             LockError::NoResult { claimed: true, .. } => Self {
                 status: 500,
@@ -323,7 +329,7 @@ pub(super) mod tests {
             InvalidKey { template: text(), mode, reason: text(), misused: false } => 422,
             InvalidKey { template: text(), mode, reason: text(), misused: true } => 500,
             AlreadyDone { key: key(), mode, value } => 500,
-            OtherRequest { key: key(), mode } => 422,
+            OtherRequest { key: key(), mode, interrupted: false } => 422,
             NoResult { key: key(), mode, reason: text(), claimed: false } => 500,
             NoResult { key: key(), mode, reason: text(), claimed: true } => 500,
             InvalidLease { key: key(), mode, what: "lease", lease: second, longest: second } => 500,

@@ -5,8 +5,8 @@ use std::sync::LazyLock;
 use super::errors::explain_error;
 use super::{DriverError, LockStatement, TransactionClient, sql};
 use crate::error::BackendError;
-use crate::schema::script;
 use crate::schema::sqlstate::Task;
+use crate::schema::{FOR_WITHIN, script};
 
 /// Applies any missing [migrations](crate::schema) to the database.
 ///
@@ -23,9 +23,7 @@ use crate::schema::sqlstate::Task;
 /// Fails if the database can't be reached, or the role isn't allowed to create the schema
 /// `lockruntime` and its tables.
 pub async fn migrate<M>(mut tx: impl TransactionClient<M>) -> Result<(), BackendError> {
-    /// The last migration that `within` needs.
-    const NEEDED: u16 = 4;
-    static SCRIPT: LazyLock<String> = LazyLock::new(|| script::script(Some(NEEDED)));
+    static SCRIPT: LazyLock<String> = LazyLock::new(|| script::script(Some(FOR_WITHIN)));
     for sql in [script::ISOLATION, &SCRIPT] {
         let done = send_once(&mut tx, sql, &[]).await;
         done.map_err(|error| explain_error("failed to migrate the schema", Task::Migrate, error))?;

@@ -5,9 +5,9 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use lockruntime::backend::{
-    AcquireRequest, Acquired, Backend, BoxFuture, Handoff, HeartbeatReply, HeartbeatRequest,
-    Notification, Notifier, ProcessId, ReleaseRequest, Released, RenewRequest, Renewed, Replies,
-    WithdrawRequest,
+    AcquireReply, AcquireRequest, Acquired, Backend, BoxFuture, Handoff, HeartbeatReply,
+    HeartbeatRequest, Notification, Notifier, ProcessId, ReleaseRequest, Released, RenewRequest,
+    Renewed, Replies, WithdrawRequest,
 };
 use lockruntime::{BackendError, BackendErrorKind, FencingToken, OwnerToken};
 use tokio::task::JoinHandle;
@@ -96,9 +96,16 @@ impl Process {
 
     /// Also returns whether the key has the mark of an interrupted attempt.
     pub(crate) async fn acquire_with_mark(&self, ticket: &AcquireRequest) -> (Acquired, bool) {
+        let reply = self.acquire_whole(ticket).await;
+        (reply.outcome.unwrap(), reply.interrupted)
+    }
+
+    /// Returns the whole of a successful reply.
+    pub(crate) async fn acquire_whole(&self, ticket: &AcquireRequest) -> AcquireReply {
         self.once_connected(async || {
-            let reply = self.backend.acquire(ticket.clone()).await;
-            Ok((reply.outcome?, reply.interrupted))
+            let mut reply = self.backend.acquire(ticket.clone()).await;
+            reply.outcome = Ok(reply.outcome?);
+            Ok(reply)
         })
         .await
     }

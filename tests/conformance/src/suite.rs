@@ -52,6 +52,7 @@ macro_rules! list_interrupted_suite {
             a_dead_holders_key_is_listed_when_its_lease_has_expired
             a_key_with_a_result_is_not_listed
             an_expired_mark_is_not_listed
+            an_entry_has_the_start_of_the_newest_attempt_that_was_interrupted
             only_the_matching_keys_of_one_environment_are_listed_in_order
         }
     };
@@ -271,6 +272,15 @@ macro_rules! cases {
             a_late_result_gives_way_to_a_later_one
             a_late_result_stays_out_of_a_held_key_that_was_forgotten
         ] [] }
+        $crate::module! { $attribute mark_labels Virtual [
+            another_fingerprint_does_not_run_at_a_mark_and_leaves_it_as_it_was
+            a_resolved_value_only_goes_to_the_request_of_its_mark
+            a_later_mark_inherits_the_header_or_its_absence
+        ] [
+            a_mark_that_expires_while_its_function_runs_still_refuses_a_waiter
+            a_header_ends_with_the_last_mark
+            forever_keeps_a_mark_and_its_resolved_result_for_a_century
+        ] }
         $crate::module! { $attribute outcomes Virtual [
             done_becomes_the_result_for_the_remaining_ttl_of_the_mark
             not_done_lets_the_next_call_run

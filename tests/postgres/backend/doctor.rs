@@ -115,43 +115,6 @@ fn doctor_finds_a_role_that_cannot_see_its_statements_and_its_advice_helps() {
     }
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
-async fn without_the_later_migrations_a_manager_works_and_warns_once() {
-    SERVER.sql("postgres").run("CREATE DATABASE earlier");
-    let mut sql = SERVER.sql("earlier");
-    for migration in &MIGRATIONS[..2] {
-        sql.run(migration.sql);
-    }
-    sql.run("GRANT USAGE ON SCHEMA lockruntime TO app; GRANT ALL ON ALL TABLES IN SCHEMA lockruntime TO app");
-    // the warnings are counted by its address
-    let proxy = Proxy::before(&SERVER.address());
-    let (direct, address) = (url(&SERVER.address(), "earlier"), proxy.address());
-    let (holder, other) = (manager(&url(&address, "earlier")), manager(&direct));
-    let guard = holder.lock("boleto:42").acquire().await.unwrap();
-    let next = waiter(&other, "boleto:42").await;
-    guard.release().await.unwrap();
-    let _next = timing::soon("the next gets the lock", next).await.unwrap();
-
-    let warnings = || {
-        let all = logs::warnings_about(&[&address]);
-        (all.iter().filter(|line| line.contains("migrations 3, 4"))).count()
-    };
-    timing::until("it warns", timing::timeout(), || warnings() > 0).await;
-    assert_works(&holder).await;
-    // a probe that passed before the upgrade still does
-    let health = format!("{:?}", holder.health().await.unwrap());
-    assert!(!health.contains("migration"), "{health}");
-    sql.run(MIGRATIONS[2].sql);
-    assert_check(
-        &direct,
-        "schema",
-        "warning the database is missing migration 4",
-    );
-    sql.run(MIGRATIONS[3].sql);
-    assert_check(&direct, "schema", "good ");
-    assert_eq!(warnings(), 1);
-}
-
 /// The exit code and the text of `doctor --database`.
 fn doctor_beside(lock_url: &str, database: &str) -> (u8, String) {
     let output = lockctl(lock_url, &["doctor", "--database", database]);

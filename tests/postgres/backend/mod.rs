@@ -2,6 +2,7 @@
 
 mod connections;
 mod crashes;
+mod crowds;
 mod doctor;
 mod errors;
 mod idempotency;
@@ -15,6 +16,7 @@ mod settings;
 mod silent_connections;
 mod state;
 mod tables;
+mod upgrade;
 
 use std::sync::LazyLock;
 use std::time::Duration;

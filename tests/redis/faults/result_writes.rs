@@ -29,7 +29,8 @@ async fn a_new_key_takes_the_fast_paths_and_a_replay_only_reads_its_result() {
     let locks = patient(server.manager_builder()).build().unwrap();
     connect(&locks).await;
     let monitor = server.monitor();
-    let new_key = "get exists time set set zadd pexpireat getrange exists zrem set del";
+    let new_key =
+        "get exists time set set zadd pexpireat hset pexpireat getrange exists zrem set hget del";
     for expected in [new_key, "get time"] {
         let start = monitor.mark();
         assert_eq!(pay(&locks, 100).await.unwrap(), 100);
@@ -104,5 +105,21 @@ async fn a_refused_result_keeps_the_lock_and_the_mark() {
 
         raw.run::<()>(&["ACL", "SETUSER", "default", "+set"]);
         assert_result_is_stored(&server, release).await;
+    }
+}
+
+#[tokio::test]
+async fn a_foreign_value_in_place_of_the_labels_is_never_deleted() {
+    let labels = format!("{}:f", wire::queue(KEY));
+    for release in RELEASES {
+        let server = RedisServer::start();
+        let locks = pay_with_fault(&server, release, &["SET", &labels, "foreign"]).await;
+        assert!(locks.stored_result(KEY).await.unwrap().is_some());
+        server.raw().run::<()>(&["DEL", &wire::record(KEY)]);
+        locks.forget_result(KEY).await.unwrap_err();
+        let refused = pay(&server.manager(), 100).await.unwrap_err();
+        assert!(format!("{refused:#}").contains("boleto:1"), "{refused:#}");
+        assert_eq!(server.raw().run::<String>(&["GET", &labels]), "foreign");
+        assert_eq!(server.raw().run::<i64>(&["PTTL", &labels]), -1);
     }
 }

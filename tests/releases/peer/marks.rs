@@ -85,3 +85,26 @@ impl Attempts {
         }
     }
 }
+
+/// Makes an attempt whose bank doesn't answer. `once guard ID AMOUNT` retries it.
+pub(crate) async fn time_out(manager: &LockManager, id: &str, amount: &str) -> Value {
+    let key = format!("order:{id}");
+    let once = manager.lock(&key).once(DAY).fingerprint(amount);
+    let charge = async {
+        lockruntime::start_effect();
+        Err::<bool, _>("timed out")
+    };
+    let outcome = once.on_interrupted(OnInterrupted::Run).run(charge).await;
+    json!(outcome.expect("the function runs").err())
+}
+
+/// Answers with the keys of interrupted attempts.
+pub(crate) async fn list(manager: &LockManager) -> Value {
+    let list = manager.list_interrupted("*").await.expect("a reply");
+    list.keys.into_iter().map(|entry| entry.key).collect()
+}
+
+pub(crate) async fn forget(manager: &LockManager, id: &str) -> Value {
+    let key = format!("order:{id}");
+    json!(manager.forget_result(&key).await.expect("a reply"))
+}

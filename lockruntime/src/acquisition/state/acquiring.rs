@@ -94,6 +94,7 @@ impl Step<'_> {
             outcome,
             last: executable_until,
             interrupted,
+            header,
         } = reply;
         if outcome.is_err() {
             let until = sent + self.acquisition.acquire_timeout(self.timing);
@@ -109,7 +110,7 @@ impl Step<'_> {
                 self.acquire_failed(error, (unserved_since, sent), has_reached_backend)
             }
             Ok(Acquired::Held { token, lease }) => {
-                self.marked(interrupted);
+                self.marked(interrupted, header);
                 self.acquired(token, sent, lease);
             }
             Ok(Acquired::Queued { number, rank, left }) if waits => {
@@ -144,12 +145,12 @@ impl Step<'_> {
     }
 
     /// The request that found the ticket holding has set its mark (invariant 10).
-    fn marked(&mut self, interrupted: bool) {
+    fn marked(&mut self, interrupted: bool, header: Option<Arc<[u8]>>) {
         let spec = &self.acquisition.spec;
         if let Some(once) = spec.once.as_ref().filter(|_| spec.marks) {
             self.state.marked = true;
             if self.state.waits() {
-                once.granted(interrupted);
+                once.granted(interrupted, header);
             }
         }
     }

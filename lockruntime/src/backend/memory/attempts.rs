@@ -2,9 +2,9 @@
 
 use std::collections::HashMap;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
-use crate::backend::{AcquireRequest, StoredResult};
+use crate::backend::{AcquireRequest, MarkLabel, StoredResult};
 use crate::os::clock::Moment;
 use crate::token::OwnerToken;
 
@@ -45,6 +45,7 @@ struct Mark {
     /// `None` if the attempt is known to be over.
     ticket: Option<OwnerToken>,
     until: Moment,
+    label: MarkLabel,
 }
 
 impl Mark {
@@ -89,6 +90,13 @@ impl AllAttempts {
             .map(|mark| mark.until)
             .max()?;
         (until > now).then(|| until.since(now))
+    }
+
+    /// When the newest attempt with a mark started. The marks must not be those of a running one.
+    pub(super) fn newest_start(&self, record: &str, now: Moment) -> Option<SystemTime> {
+        let marks = self.by_record.get(record)?.marks.iter();
+        let living = marks.filter(|mark| mark.until > now);
+        living.filter_map(|mark| mark.label.started).max()
     }
 
     /// The locks that have a mark, which may have expired.
@@ -138,16 +146,30 @@ impl Attempts {
         }
     }
 
-    /// Sets the mark of the holder. Returns whether there are others.
-    pub(super) fn mark(&mut self, ticket: OwnerToken, until: Moment) -> bool {
+    /// Sets the mark of the holder. Returns whether there are others, and their header.
+    pub(super) fn mark(
+        &mut self,
+        ticket: OwnerToken,
+        until: Moment,
+        mut label: MarkLabel,
+    ) -> (bool, Option<Arc<[u8]>>) {
         self.unmark(ticket);
+        self.marks.sort_by_key(|mark| mark.until);
+        let has_others = !self.marks.is_empty();
+        let found = self.marks.iter().find_map(|mark| mark.label.header.clone());
+        if has_others {
+            label.header.clone_from(&found);
+        }
         if self.marks.len() >= MOST_MARKS {
-            self.marks.sort_by_key(|mark| mark.until);
             self.marks.remove(0);
         }
         let ticket = Some(ticket);
-        self.marks.push(Mark { ticket, until });
-        self.marks.len() > 1
+        self.marks.push(Mark {
+            ticket,
+            until,
+            label,
+        });
+        (has_others, found)
     }
 
     pub(super) fn has_mark(&self, ticket: OwnerToken) -> bool {
@@ -163,13 +185,19 @@ impl Attempts {
     }
 
     /// The holder's attempt was interrupted.
-    pub(super) fn interrupt(&mut self, ticket: OwnerToken, waiters: Option<Waiters>) {
+    pub(super) fn interrupt(
+        &mut self,
+        ticket: OwnerToken,
+        waiters: Option<Waiters>,
+        label: &MarkLabel,
+    ) {
         let own = self.marks.iter().find(|mark| mark.ticket == Some(ticket));
         let until = (own.map(|mark| mark.until)).max(waiters.map(|waiters| waiters.until));
         self.unmark(ticket);
         self.marks.extend(until.map(|until| Mark {
             ticket: None,
             until,
+            label: label.clone(),
         }));
     }
 }

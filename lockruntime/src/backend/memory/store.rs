@@ -103,7 +103,8 @@ impl Store {
         let mut reply = AcquireReply::new(Ok(acquired), 0);
         if let (Some(lasts), Ok(Acquired::Held { .. })) = (request.mark, &reply.outcome) {
             let attempts = self.attempts.of(&request.record, now);
-            reply.interrupted = attempts.mark(request.ticket, now + lasts);
+            (reply.interrupted, reply.header) =
+                attempts.mark(request.ticket, now + lasts, request.label.clone());
         }
         reply
     }
@@ -195,7 +196,9 @@ impl Store {
         let attempts = self.attempts.of(&request.record, now);
         let marked = attempts.has_mark(ticket);
         match request.attempt {
-            Some(AttemptEnd::Interrupted) if holds => attempts.interrupt(ticket, waiters),
+            Some(AttemptEnd::Interrupted) if holds => {
+                attempts.interrupt(ticket, waiters, &request.label)
+            }
             Some(AttemptEnd::Succeeded) if holds || !others && marked => attempts.clear_marks(),
             Some(AttemptEnd::Succeeded | AttemptEnd::Failed) => attempts.unmark(ticket),
             Some(AttemptEnd::Interrupted) | None => {}
@@ -560,7 +563,9 @@ impl Store {
             if is_running || has_result {
                 return None;
             }
-            Some(InterruptedKey::new(key, self.mark(record, now)?))
+            let mut entry = InterruptedKey::new(key, self.mark(record, now)?);
+            entry.started = self.attempts.newest_start(record, now);
+            Some(entry)
         };
         self.attempts.marked().filter_map(entry).collect()
     }

@@ -2,10 +2,11 @@
 //!
 //! Each statement reads the clock once. It takes no mutex, because its snapshot is consistent.
 
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use super::caller;
 use super::connection::show_warnings;
+use super::interrupted::newest_start;
 use super::pool::Pool;
 use super::value::{Id, Row, Value};
 use crate::backend::{
@@ -50,9 +51,12 @@ const FORGET: &str = concat!(
     "SELECT * FROM lockruntime.forget(2000000, $1) WHERE ",
     show_warnings!()
 );
-const MARK: &str = "
-    SELECT max(expires - now) AS remaining FROM lockruntime.marks m, lockruntime.clock() now
-    WHERE id = $1 AND (ended OR NOT EXISTS (SELECT FROM lockruntime.holders h WHERE h.id = $1 AND h.ticket = m.ticket AND until > now))";
+const MARK: &str = concat!(
+    "SELECT max(expires - now) AS remaining, ",
+    newest_start!(),
+    " AS started FROM lockruntime.marks m, lockruntime.clock() now WHERE id = $1 AND expires + 0 > now
+    AND (ended OR NOT EXISTS (SELECT FROM lockruntime.holders h WHERE h.id = $1 AND h.ticket = m.ticket AND until > now))"
+);
 
 pub(super) async fn snapshot(pool: &Pool, id: Id) -> Result<Snapshot, BackendError> {
     let mut snapshot = Snapshot::default();
@@ -159,4 +163,10 @@ pub(super) async fn mark(pool: &Pool, id: Id) -> Result<Option<Duration>, Backen
     pool.row(MARK, vec![Value::bytes(id)])
         .await?
         .left("remaining")
+}
+
+pub(super) async fn mark_start(pool: &Pool, id: Id) -> Result<Option<SystemTime>, BackendError> {
+    pool.row(MARK, vec![Value::bytes(id)])
+        .await?
+        .date("started")
 }

@@ -24,11 +24,22 @@ macro_rules! page {
     };
 }
 
+/// The start of the newest attempt among some marks. It is unknown if the mark that expires last
+/// has none, because that one is probably the newest.
+macro_rules! newest_start {
+    () => {
+        "CASE WHEN (array_agg(started ORDER BY expires + 0 DESC))[1] IS NOT NULL THEN max(started) END"
+    };
+}
+pub(super) use newest_start;
+
 /// `key` is NULL if the name is lost, and empty unless it starts with `$3`.
 const LIST: &str = concat!(
     "WITH c AS (SELECT lockruntime.clock() AS now), ",
     page!(),
-    " SELECT id, marked_until - now AS remaining, is_running,
+    " SELECT id, marked_until - now AS remaining, is_running, (SELECT ",
+    newest_start!(),
+    " FROM lockruntime.marks WHERE id = page.id AND expires + 0 > now) AS started,
            EXISTS (SELECT FROM lockruntime.results WHERE id = page.id AND until > now) AS has_result,
            (SELECT CASE WHEN substr(key, 1, length($3)) = $3 THEN key ELSE '' END
             FROM lockruntime.locks WHERE id = page.id) AS key
@@ -39,16 +50,17 @@ const LIST: &str = concat!(
 /// mutex because a request can then end this transaction if the network leaves it open.
 ///
 /// Most running attempts succeed, so their rows are left alone until they are `due`, which means
-/// that they expire within half an hour.
+/// that they expire within half an hour. A row gets at most two years at a time, or it would
+/// outlast a resolved mark of `once = "forever"` by a century.
 const EXTEND: &str = concat!(
     "WITH c AS MATERIALIZED (
         SELECT lockruntime.start_batch(0) AS now, lockruntime.commit_as(false)), ",
     page!(),
     ", short AS MATERIALIZED (
-        SELECT page.id, marked_until, due FROM page, LATERAL (
+        SELECT page.id, least(marked_until, now + 63072000000000) AS marked_until, due FROM page, LATERAL (
             SELECT expires, expires < now + 1800000000 AS due
             FROM lockruntime.locks WHERE id = page.id LIMIT 1) l
-        WHERE marked_until > greatest(expires, now) AND (due OR NOT is_running)
+        WHERE least(marked_until, now + 31536000000000) > greatest(expires, now) AND (due OR NOT is_running)
         ORDER BY page.id LIMIT $3),
     free AS MATERIALIZED (
         SELECT id FROM lockruntime.locks
@@ -83,7 +95,9 @@ pub(super) async fn list(pool: &Pool, listing: &Listing) -> Result<InterruptedLi
                 continue;
             };
             if let Some(key) = listing.key_of(&String::from_utf8_lossy(record)) {
-                list.keys.push(InterruptedKey::new(key, remaining));
+                let mut entry = InterruptedKey::new(key, remaining);
+                entry.started = row.date("started")?;
+                list.keys.push(entry);
             }
         }
         if rows.len() < PAGE {

@@ -10,9 +10,8 @@ use crate::schema::script;
 /// Returns how many it applied.
 ///
 /// `url` has the same form as a lock URL. All instances of a service can call this at the same
-/// time, because they take turns. If the database already has everything that the backend needs,
-/// the role only needs permission to read `lockruntime.migrations`. A role that isn't allowed to
-/// apply the other migrations skips them.
+/// time, because they take turns. If the database already has all migrations, the role only needs
+/// permission to read `lockruntime.migrations`.
 ///
 /// If your manager has credentials or certificates that aren't in its URL, call
 /// [`LockManager::migrate`](crate::LockManager::migrate).
@@ -27,8 +26,9 @@ use crate::schema::script;
 ///
 /// # Errors
 ///
-/// Fails if the URL is invalid, the database can't be reached, or the role isn't allowed to create
-/// the schema `lockruntime` and its tables.
+/// Fails if the URL is invalid, the database can't be reached, or the role isn't allowed to apply a
+/// missing migration. Migration 5 also fails after about seven seconds if a long transaction, such
+/// as a backup, is using its tables.
 ///
 /// # Panics
 ///
@@ -45,14 +45,11 @@ pub async fn migrate(url: &str) -> Result<usize, BackendError> {
     apply(&connector).await
 }
 
-/// The last migration that the storage needs.
-const NEEDED: u16 = 2;
-
 /// Opens a connection of its own, because a migration may wait for longer than a request may.
 pub(super) async fn apply(connector: &Connector) -> Result<usize, BackendError> {
     let mut connection = connector.connect(Purpose::Other).await?;
     connection.peer.migrates = true;
-    let sql = format!("{}; {}", script::BEGIN, script::script(Some(NEEDED)));
+    let sql = format!("{}; {}", script::BEGIN, script::script(None));
     connection.script(&sql).await?;
     let count = connection.query(script::COUNT, &[]).await?.pop();
     let count: String = count.ok_or_else(|| odd("row"))?.get("reply")?;

@@ -76,7 +76,7 @@ mod wishes;
 
 use std::fmt;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use futures_util::future::{join_all, join4};
 
@@ -281,6 +281,11 @@ impl Backend for PostgresBackend {
     fn mark(&self, record: &str) -> BoxFuture<Result<Option<Duration>, BackendError>> {
         let id = value::id(record);
         self.with(async move |parts| inspect::mark(&parts.pool, id).await)
+    }
+
+    fn mark_start(&self, record: &str) -> BoxFuture<Result<Option<SystemTime>, BackendError>> {
+        let id = value::id(record);
+        self.with(async move |parts| inspect::mark_start(&parts.pool, id).await)
     }
 
     fn snapshot(&self, record: &str) -> BoxFuture<Result<Snapshot, BackendError>> {

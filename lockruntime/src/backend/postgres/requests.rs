@@ -37,6 +37,8 @@ pub(super) async fn acquire(pool: &Pool, request: &AcquireRequest) -> AcquireRep
         Value::time(request.mark),
         Value::text(listener::channel(&request.channel)),
         Value::bytes(caller::write(&request.holder)),
+        Value::Bytes(request.label.header.clone()),
+        Value::date(request.label.started),
     ];
     let last = latest.div_ceil(1_000);
     let wait = Wait::patient(request.valid, request.patience);
@@ -51,6 +53,8 @@ pub(super) async fn acquire(pool: &Pool, request: &AcquireRequest) -> AcquireRep
         (outcome.as_ref()).is_err_and(|error| error.kind() == BackendErrorKind::Protocol);
     let mut reply = AcquireReply::new(outcome, if is_unread { last } else { 0 });
     reply.interrupted = row.get("interrupted").unwrap_or(true);
+    let header: Option<&[u8]> = row.get("found_header").unwrap_or_default();
+    reply.header = header.map(Arc::from);
     reply
 }
 
@@ -173,6 +177,8 @@ pub(super) async fn release(
         ending(request.attempt),
         Value::Bytes(result.map(|result| Arc::clone(&result.text))),
         Value::time(result.map(|result| result.keep)),
+        Value::Bytes(request.label.header.clone()),
+        Value::date(request.label.started),
     ];
     let wait = Wait::patient(request.timeout, request.patience);
     released(
@@ -192,6 +198,8 @@ pub(super) async fn withdraw(
         Value::Bool(request.sharing.is_alone()),
         Value::Int(None),
         ending(request.unmark.then_some(AttemptEnd::Failed)),
+        Value::Bytes(None),
+        Value::Int(None),
         Value::Bytes(None),
         Value::Int(None),
     ];

@@ -1,11 +1,10 @@
-//! Deletes expired rows in the background (invariant 9). Before that, it warns of a missing migration, and of
-//! environments that only their schemas tell apart.
+//! Deletes expired rows in the background (invariant 9). Before that, it warns of environments that
+//! only their schemas tell apart.
 
 use std::time::Duration;
 
 use tokio::sync::Notify;
 
-use super::health::schema;
 use super::interrupted;
 use super::pool::Pool;
 use super::value::Value;
@@ -50,15 +49,7 @@ impl Sweeper {
             ));
             notifier.found(pool.connector().name(), &finding);
         }
-        let mut knows_schema = false;
         loop {
-            if !knows_schema {
-                let checked = schema::check(pool).await;
-                knows_schema = !(checked.as_ref()).is_err_and(|error| error.kind().is_transient());
-                if let Ok(Err(finding)) = checked {
-                    notifier.found(pool.connector().name(), &finding);
-                }
-            }
             // after an error, the next sweep tries again
             while let Ok(true) = sweep(pool).await {}
             clock::sleep(INTERVAL).await;

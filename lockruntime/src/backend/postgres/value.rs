@@ -2,7 +2,7 @@
 
 use std::error::Error;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use bytes::BytesMut;
 use sha2::{Digest, Sha256};
@@ -41,6 +41,10 @@ impl Value {
             micros.unwrap_or(u64::MAX).min(1 << 55)
         };
         Self::number(time.into().map(micros))
+    }
+
+    pub(super) fn date(date: Option<SystemTime>) -> Self {
+        Self::time(date.and_then(|date| date.duration_since(UNIX_EPOCH).ok()))
     }
 
     pub(super) fn text(text: impl ToString) -> Self {
@@ -125,6 +129,10 @@ impl Row {
     pub(super) fn left(&self, column: &str) -> Result<Option<Duration>, BackendError> {
         let micros = self.optional(column)?.filter(|micros| *micros > 0);
         Ok(micros.map(Duration::from_micros))
+    }
+
+    pub(super) fn date(&self, column: &str) -> Result<Option<SystemTime>, BackendError> {
+        Ok(self.left(column)?.map(|time| UNIX_EPOCH + time))
     }
 
     pub(super) fn ticket(&self, column: &str) -> Result<OwnerToken, BackendError> {

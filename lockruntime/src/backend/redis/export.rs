@@ -13,9 +13,9 @@ use redis::{Cmd, Value};
 use super::connect::Connection;
 use super::scan::{self, Found, Scan};
 use super::script::Script;
-use super::{CONNECT_LIMIT, RedisShared, info, keys, reply, script_texts, server_info};
+use super::{CONNECT_LIMIT, RedisShared, info, keys, label, reply, script_texts, server_info};
 use crate::backend::export::{Content, Entry, Export, Server, split_by_size};
-use crate::backend::{BackendError, Listing};
+use crate::backend::{BackendError, Listing, MarkLabel};
 use crate::health::Finding;
 use crate::os::clock;
 use crate::stored::LARGE_RESULT;
@@ -155,11 +155,16 @@ impl RedisShared {
 
 fn parse_reply(listing: &Listing, record: &str, value: &Value) -> Option<Read> {
     let (word, rest) = reply::sequence(value)?.split_first()?;
+    let mut label = MarkLabel::default();
     let (content, left, attempts) = match (reply::text(word)?, rest) {
         ("RESULT", [left, attempts, Value::BulkString(text)]) => {
             (Content::Result(text.as_slice().into()), left, attempts)
         }
-        ("MARK", [left, attempts]) => (Content::Mark, left, attempts),
+        ("MARK", [left, attempts, start, header]) => {
+            label.started = label::read_start(start);
+            label.header = label::read_header(header);
+            (Content::Mark, left, attempts)
+        }
         ("ENDLESS", []) => (Content::WithoutTtl, &Value::Int(0), &Value::Int(0)),
         ("FOREIGN", []) => (Content::Foreign, &Value::Int(0), &Value::Int(0)),
         ("LARGE", [size]) => {
@@ -176,6 +181,7 @@ fn parse_reply(listing: &Listing, record: &str, value: &Value) -> Option<Read> {
         entry: Entry {
             key: record.strip_prefix(&*listing.prefix)?.to_owned(),
             content,
+            label,
             is_running: attempts == 2,
             ends: clock::now() + Duration::from_millis(reply::number(left)?),
         },

@@ -13,9 +13,10 @@ pub(super) const HOLDERS: usize = 3;
 /// The suffixes of the keys: queue, waiting tickets, last number, presence, holders, records of the holders.
 const SUFFIXES: [&str; SHARED - 1] = ["", ":w", ":n", ":p", ":h", ":r"];
 
-/// The number of additional keys of a call with `once`, and their suffixes: the result, the marks, the result for late waiters.
-pub(super) const ONCE: usize = 3;
-const ONCE_SUFFIXES: [&str; ONCE] = [":d", ":m", ":l"];
+/// The number of additional keys of a call with `once`, and their suffixes: the result, the marks,
+/// the result for late waiters, and the marks' labels.
+pub(super) const ONCE: usize = 4;
+const ONCE_SUFFIXES: [&str; ONCE] = [":d", ":m", ":l", ":f"];
 
 /// The keys in the order of the scripts. The record's key has no braces, so a cluster hashes all of it. The other keys contain it in
 /// braces, so they are in the same slot.

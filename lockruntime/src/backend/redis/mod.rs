@@ -10,6 +10,7 @@ mod export;
 pub(crate) mod fuzzing;
 mod info;
 mod keys;
+mod label;
 #[cfg(feature = "quorum")]
 mod node;
 mod once;
@@ -37,7 +38,7 @@ use std::fmt;
 use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use futures_util::future;
 use redis::{Cmd, Value};
@@ -256,7 +257,7 @@ impl RedisShared {
             connection.clock.set(now, clock::now());
             if let Some(acquired) = acquired {
                 let mut reply = self.confirm(&connection, request, acquired, now).await;
-                reply.interrupted = once::found_mark(&value);
+                (reply.interrupted, reply.header) = once::found_mark(&value);
                 return reply;
             }
             if request.patience.validity(request.valid) < SHORTEST_VALIDITY {
@@ -579,6 +580,12 @@ impl Backend for RedisBackend {
     fn mark(&self, record: &str) -> BoxFuture<Result<Option<Duration>, BackendError>> {
         let (shared, record) = (Arc::clone(&self.shared), record.to_owned());
         Box::pin(async move { Ok(shared.left(&record, false).await?.mark) })
+    }
+
+    fn mark_start(&self, record: &str) -> BoxFuture<Result<Option<SystemTime>, BackendError>> {
+        let shared = Arc::clone(&self.shared);
+        let record = record.to_owned();
+        Box::pin(async move { Ok(shared.left(&record, false).await?.mark_start) })
     }
 
     fn caller_connections(&self) -> Option<CallerConnections> {

@@ -1,13 +1,13 @@
 //! The requests of calls with `once`: they also set and settle marks, and store results. See the scripts in `scripts/once/`.
 
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use redis::{Cmd, RedisWrite, Value};
 
 use super::connect::Connection;
 use super::script::Script;
-use super::{NoReply, RedisShared, arguments, keys, reply, script_texts};
+use super::{NoReply, RedisShared, arguments, keys, label, reply, script_texts};
 use crate::backend::{AcquireRequest, AttemptEnd, BackendError, ReleaseRequest, Replaced};
 use crate::os::clock::millis_up;
 use crate::stored::{LARGE_RESULT, LARGEST_VALUE};
@@ -21,16 +21,21 @@ pub(super) const LARGE_AT_ONCE: u32 = 2 * 1_024 * 1_024;
 pub(super) struct Left {
     pub(super) result: Option<Duration>,
     pub(super) mark: Option<Duration>,
+    pub(super) mark_start: Option<SystemTime>,
 }
 
-/// The arguments that follow those of an acquire request.
+/// The argument that follows those of an acquire request. It is only one, because each costs the
+/// server time, also in a replay.
 pub(super) fn acquire_arguments(request: &AcquireRequest, command: &mut Cmd) {
-    for number in [request.mark.map(millis_up), request.waited_as] {
-        match number {
-            Some(number) => arguments::number(number, command),
-            None => command.write_arg(b""),
+    let mut text = Vec::with_capacity(192);
+    for number in [request.waited_as, request.mark.map(millis_up)] {
+        if let Some(number) = number {
+            text.extend(itoa::Buffer::new().format(number).as_bytes());
         }
+        text.push(b' ');
     }
+    label::write(&request.label, &mut text);
+    command.write_arg(&text);
 }
 
 /// The size of a result, if the reply to an acquire request says that it is large.
@@ -42,8 +47,14 @@ pub(super) fn large_size(value: &Value) -> Option<u64> {
 }
 
 /// Whether the reply to an acquire request says that the ticket holds the lock, and that another one has a mark.
-pub(super) fn found_mark(value: &Value) -> bool {
-    matches!(reply::sequence(value), Some([word, _, _, Value::Int(1), _]) if reply::text(word) == Some("HELD"))
+/// Also returns the header of that mark.
+pub(super) fn found_mark(value: &Value) -> (bool, Option<Arc<[u8]>>) {
+    match reply::sequence(value) {
+        Some([word, _, _, Value::Int(1), header, _]) if reply::text(word) == Some("HELD") => {
+            (true, label::read_header(header))
+        }
+        Some(_) | None => (false, None),
+    }
 }
 
 impl RedisShared {
@@ -77,11 +88,16 @@ impl RedisShared {
         &self,
         request: &ReleaseRequest,
     ) -> Result<(Arc<Connection>, Value), BackendError> {
-        let ending = match request.attempt {
-            Some(AttemptEnd::Succeeded) => "succeeded",
-            Some(AttemptEnd::Failed) => "failed",
-            Some(AttemptEnd::Interrupted) => "interrupted",
-            None => "",
+        let mut labelled = Vec::new();
+        let ending: &[u8] = match request.attempt {
+            Some(AttemptEnd::Succeeded) => b"succeeded",
+            Some(AttemptEnd::Failed) => b"failed",
+            Some(AttemptEnd::Interrupted) => {
+                labelled.extend(b"interrupted ");
+                label::write(&request.label, &mut labelled);
+                &labelled
+            }
+            None => b"",
         };
         let (text, keep) = (request.result.as_ref()).map_or((&[][..], 0), |result| {
             (&*result.text, millis_up(result.keep))
@@ -161,11 +177,15 @@ impl RedisShared {
             write,
         );
         let (connection, value) = called.await.map_err(|no| no.error)?;
-        let Some([result, mark]) = reply::sequence(&value) else {
+        let Some([result, mark, start]) = reply::sequence(&value) else {
             return Err(connection.unreadable_reply());
         };
         let [result, mark] =
             [result, mark].map(|left| reply::number(left).map(Duration::from_millis));
-        Ok(Left { result, mark })
+        Ok(Left {
+            result,
+            mark,
+            mark_start: label::read_start(start),
+        })
     }
 }

@@ -135,6 +135,7 @@ mod tests {
             once: false,
             waited_as: None,
             mark: None,
+            label: crate::backend::MarkLabel::default(),
             max_waiters: None,
             lease: Duration::from_secs(30),
             presence_timeout: Duration::from_secs(2),

@@ -12,7 +12,7 @@ use redis::{Cmd, RedisError, Value};
 
 use super::connect::Connection;
 use super::script::Script;
-use super::{SNAPSHOT_TIMEOUT, keys, no_reply, reply, server_error};
+use super::{SNAPSHOT_TIMEOUT, keys, label, no_reply, reply, server_error};
 use crate::backend::{BackendError, BackendErrorKind, InterruptedKey, Listed, Listing, LockState};
 
 /// How many keys one `SCAN` examines.
@@ -189,9 +189,13 @@ pub(super) async fn interrupted(
                  wrote it, and then delete it manually",
                 connection.address()
             )),
-            Some(left) => {
-                let left = reply::number(&left).ok_or_else(|| connection.unreadable_reply())?;
-                let entry = InterruptedKey::new(key, Duration::from_millis(left));
+            Some(listed) => {
+                let Some([left, start]) = reply::sequence(&listed) else {
+                    return Err(connection.unreadable_reply());
+                };
+                let left = reply::number(left).ok_or_else(|| connection.unreadable_reply())?;
+                let mut entry = InterruptedKey::new(key, Duration::from_millis(left));
+                entry.started = label::read_start(start);
                 found.entries.push(entry);
             }
         }

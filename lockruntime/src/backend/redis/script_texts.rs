@@ -74,7 +74,7 @@ macro_rules! release {
 macro_rules! marking {
     ([$($fast:literal)?] $acquire:expr) => {
         concat!(
-            script!("once/marks", "once/acquire" $(, $fast)?),
+            script!("once/acquire", $($fast,)? "once/marks"),
             "local function acquire()\n",
             $acquire,
             "end\n",

@@ -6,7 +6,8 @@ use std::time::Duration;
 use crate::backend::patience::MinWait;
 use crate::backend::{
     AcquireRequest, Acquired, Backend, BackendError, BackendErrorKind, BoxFuture, HeartbeatRequest,
-    Holder, Patience, ReleaseRequest, Released, RenewRequest, Renewed, Replies, WithdrawRequest,
+    Holder, MarkLabel, Patience, ReleaseRequest, Released, RenewRequest, Renewed, Replies,
+    WithdrawRequest,
 };
 use crate::health::Finding;
 use crate::options::{Mode, Sharing};
@@ -52,6 +53,7 @@ pub(crate) async fn run(
         once: false,
         waited_as: None,
         mark: None,
+        label: MarkLabel::default(),
         lease: LEASE,
         presence_timeout: LEASE,
         valid: timeout,
@@ -120,6 +122,7 @@ async fn hold_and_wait(
         keep: None,
         result: None,
         attempt: None,
+        label: MarkLabel::default(),
         queued_as: None,
         patience: Patience::default(),
         timeout: holder.valid,

@@ -7,7 +7,7 @@ use crate::call::nesting;
 use crate::call::run_to_end::{self, RunningOnce};
 use crate::error::{LockError, LossReason};
 use crate::os::clock;
-use crate::stored::{AttemptEnd, OnceCall};
+use crate::stored::{AttemptEnd, OnceCall, Refusal};
 use crate::telemetry::{CutOff, Event};
 
 tokio::task_local! {
@@ -38,16 +38,24 @@ impl Attempt {
         };
         let acquisition = Arc::clone(&held.first().acquisition);
         if call.found_mark() {
-            let refused = call.refuses();
+            let refusal = call.refusal();
+            let refused = refusal.is_some();
             let lock = acquisition.subject();
             // A refusal and `IdempotencyKeys` have their own warnings.
             let warns =
                 acquisition.spec.warns_of_marks() && !refused && !call.options.is_middleware;
             let warning = warns.then_some(CutOff::RunsAgain);
             acquisition.emit_with_warning(&Event::MarkFound { lock, refused }, warning);
-            if refused {
+            if let Some(refusal) = refusal {
                 let (key, mode) = (lock.key.clone(), lock.mode);
-                return Err(LockError::Interrupted { key, mode });
+                return Err(match refusal {
+                    Refusal::Interrupted => LockError::Interrupted { key, mode },
+                    Refusal::OtherRequest => LockError::OtherRequest {
+                        key,
+                        mode,
+                        interrupted: true,
+                    },
+                });
             }
         }
         call.begin(clock::now());

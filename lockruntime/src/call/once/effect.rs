@@ -76,7 +76,7 @@ pub fn start_effect() -> StartedEffect {
         };
     };
     // Unless the owner refuses its retry, a retry of a function around it would repeat the effect.
-    if owner.options.on_interrupted == OnInterrupted::Run {
+    if owner.options.on_interrupted != Some(OnInterrupted::Refuse) {
         // A scope inside the owner lists it a second time.
         for outer in calls.filter(|call| !Arc::ptr_eq(call, &owner)) {
             outer.effects.note_inner(&owner);

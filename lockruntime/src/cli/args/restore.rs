@@ -131,7 +131,7 @@ pub(in crate::cli) struct RecordArguments {
     pub(in crate::cli) template: String,
     /// The CSV file, or - for standard input
     pub(in crate::cli) file: PathBuf,
-    /// For how long from now retries are stopped, such as 24h. Use the TTL of `once`
+    /// For how long from now retries are stopped, such as 24h or forever. Use the TTL of `once`
     #[arg(long, value_parser = parse_ttl)]
     pub(in crate::cli) ttl: Duration,
     /// The column with the JSON that retries get
@@ -146,9 +146,12 @@ pub(in crate::cli) struct RecordArguments {
 }
 
 fn parse_ttl(text: &str) -> Result<Duration, String> {
+    if text == "forever" {
+        return Ok(crate::stored::FOREVER);
+    }
     let ttl = super::parse_duration(text)?;
     if ttl < Duration::from_secs(1) || ttl > LONGEST_TTL {
-        return Err("the TTL must be between 1s and 365d".to_owned());
+        return Err("the TTL must be between 1s and 365d, or forever".to_owned());
     }
     Ok(ttl)
 }

@@ -21,7 +21,7 @@ use crate::backend::export::{Content, Entry};
 use crate::key::LockKey;
 use crate::manager::LockManager;
 use crate::os::clock;
-use crate::stored::{OnceCall, OnceOptions};
+use crate::stored::{MarkLabel, OnceCall, OnceOptions};
 use column::Column;
 use table::Table;
 use template::Template;
@@ -63,7 +63,7 @@ pub(super) async fn record(
     let to = Identity::read(target, "the target").await?;
     let mut restore = Restore::start(target, describe(&name, &rows, arguments, &to), screen)?;
 
-    // Like the result of `resolve`, this one fits any function and any fingerprint.
+    // A file lacks the arguments' types, so this result fits any function and any fingerprint.
     let nameless = OnceCall::new(OnceOptions::new(arguments.ttl));
     let entries = rows.distinct.into_iter().map(|row| Entry {
         key: row.key.to_string(),
@@ -72,6 +72,7 @@ pub(super) async fn record(
         } else {
             Content::Result(nameless.text(row.json))
         },
+        label: MarkLabel::default(),
         is_running: false,
         ends: clock::now() + arguments.ttl,
     });

@@ -162,7 +162,7 @@ async fn try_handle(
     }
     let found = match text {
         Some(text) => target.restore_result(key, text, ttl).await?,
-        None => target.restore_mark(key, ttl).await?,
+        None => target.restore_mark(key, ttl, entry.label.clone()).await?,
     };
     let mut verdict = match (planned, found) {
         (Some(planned), Found::Nothing | Found::Mark(_)) => planned,

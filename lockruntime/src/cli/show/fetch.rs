@@ -47,12 +47,16 @@ impl KeyState {
             },
         };
         let value = text.and_then(StoredValue::parse);
-        let mark = locks.mark(stored_key).await?;
+        let mark = locks.mark(stored_key.clone()).await?;
+        let mut mark = mark.map(|left| InterruptedKey::new(key, left));
+        if let Some(mark) = &mut mark {
+            mark.started = locks.mark_start(stored_key).await?;
+        }
         Ok(Self {
             snapshot,
             result: result.max(committed),
             lacks_value: value.is_some_and(|value| value.json().is_none()),
-            mark: mark.map(|left| InterruptedKey::new(key, left)),
+            mark,
             database,
         })
     }

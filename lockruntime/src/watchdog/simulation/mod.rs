@@ -348,6 +348,7 @@ impl World {
                     once: acquisition.spec.once.is_some(),
                     waited_as: (acquisition.spec.once.as_ref()).and_then(|once| once.waited_as()),
                     mark: acquisition.mark(),
+                    label: acquisition.label(),
                     max_waiters: acquisition.spec.max_waiters,
                     lease: ms(LEASE),
                     presence_timeout: timing().presence(),
@@ -386,6 +387,7 @@ impl World {
                     keep,
                     result: acquisition.result_to_store(now),
                     attempt: acquisition.attempt_end(),
+                    label: acquisition.label(),
                     queued_as: None,
                     timeout: limit,
                 };
@@ -646,8 +648,9 @@ impl World {
         let sharing = self.kinds[self.rng.random_range(0..self.kinds.len())];
         let once = sharing.is_alone() && self.rng.random_range(0..3) == 0;
         let options = OnceOptions {
-            on_interrupted: [OnInterrupted::Run, OnInterrupted::Refuse]
-                [self.rng.random_range(0..2)],
+            on_interrupted: Some(
+                [OnInterrupted::Run, OnInterrupted::Refuse][self.rng.random_range(0..2)],
+            ),
             ..OnceOptions::new(ms([LEASE / 2, 5 * LEASE][self.rng.random_range(0..2)]))
         };
         let spec = CallSpec {

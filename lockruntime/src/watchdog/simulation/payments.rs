@@ -19,7 +19,7 @@ impl Payments {
         let Some(once) = &call.spec.once else {
             return true;
         };
-        if once.refuses() {
+        if once.refusal().is_some() {
             return false;
         }
         // a late result can arrive between the grant and this moment
@@ -32,7 +32,7 @@ impl Payments {
             assert!(once.found_mark(), "a repeated run wasn't told");
             assert_eq!(
                 once.options.on_interrupted,
-                OnInterrupted::Run,
+                Some(OnInterrupted::Run),
                 "a call that refuses has run again"
             );
             self.repeated += 1;

@@ -137,8 +137,11 @@ impl Attempt {
             }
             Ok(entry)
         };
+        let request = self.describe_request();
         let once = self.once().fingerprint(&self.fingerprint.exact);
-        let once = once.on_interrupted(self.settings.on_interrupted);
+        let once = once
+            .marked_as(&request)
+            .on_interrupted(self.settings.on_interrupted);
         let outcome = once.try_run(function).await;
         if recording.take().is_some() {
             if let Some(response) = first {
@@ -155,9 +158,11 @@ impl Attempt {
             Err(error) => Err(error),
         };
         let entry = match entry {
-            Err(LockError::OtherRequest { key, mode }) if self.fingerprint.form.is_some() => {
-                self.same_form(key, mode).await
-            }
+            Err(LockError::OtherRequest {
+                key,
+                mode,
+                interrupted: false,
+            }) if self.fingerprint.form.is_some() => self.same_form(key, mode).await,
             entry => entry,
         };
         answer(match entry.and_then(|entry| self.replay(entry)) {
@@ -169,6 +174,18 @@ impl Attempt {
                 Answer::Failed(error)
             }
         });
+    }
+
+    /// An entry without a response, for the mark. Unlike the fingerprint, it has the whole path, and
+    /// stays the same if a form is sent again with another boundary.
+    fn describe_request(&self) -> Vec<u8> {
+        let Fingerprint { exact, form, path } = &self.fingerprint;
+        let entry = Entry {
+            response: None,
+            form: Some(form.as_ref().unwrap_or(exact).clone()),
+            path: Some(path.clone()),
+        };
+        entry.to_json().unwrap_or_default()
     }
 
     fn once(&self) -> OnceRequest<'_> {
@@ -223,7 +240,11 @@ impl Attempt {
         match self.once().try_run(async { Err::<Entry, ()>(()) }).await {
             Ok(Ok(done)) if done.value.form == self.fingerprint.form => Ok(done.value),
             Ok(Ok(_)) | Err(LockError::NoResult { claimed: false, .. }) => {
-                Err(LockError::OtherRequest { key, mode })
+                Err(LockError::OtherRequest {
+                    key,
+                    mode,
+                    interrupted: false,
+                })
             }
             // the entry has expired just now, so the client's next request runs the handler
             Ok(Err(())) => Err(LockError::Busy {
@@ -241,13 +262,18 @@ impl Attempt {
         let key = || LockKey::from_text(&self.key, usize::MAX).expect("the key is made of hashes");
         let mode = Mode::Reject;
         if entry.path.is_some_and(|path| path != self.fingerprint.path) {
-            return Err(LockError::OtherRequest { key: key(), mode });
+            return Err(LockError::OtherRequest {
+                key: key(),
+                mode,
+                interrupted: false,
+            });
         }
         let response = entry.response.ok_or_else(|| LockError::NoResult {
             key: key(),
             mode,
-            reason: "the response's body was incomplete, or too large to store (for later \
-                     requests, raise the layer's `largest_response`)"
+            reason: "the key was resolved without a response, or the response's body was \
+                     incomplete, or too large to store (for later requests, raise the layer's \
+                     `largest_response`)"
                 .to_owned(),
             claimed: false,
         });

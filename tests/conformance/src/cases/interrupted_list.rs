@@ -5,6 +5,7 @@ use std::time::Duration;
 use lockruntime::backend::{AcquireRequest, AttemptEnd, InterruptedKey, Listing};
 
 use super::Scene;
+use super::mark_labels::{labelled, second};
 use super::mark_requests::{attempt, end, expired, succeed};
 use crate::process::{BRIEF, Process, changed};
 use crate::scene::APP;
@@ -175,5 +176,31 @@ pub async fn only_the_matching_keys_of_one_environment_are_listed_in_order(scene
     for ticket in &tickets {
         forget(&process, ticket).await;
     }
+    scene.end(0).await;
+}
+
+pub async fn an_entry_has_the_start_of_the_newest_attempt_that_was_interrupted(scene: Scene) {
+    let process = scene.process();
+    let start = async || scene.interrupted(&process, "*").await.remove(0).started;
+    let attempts = [
+        (1, AttemptEnd::Interrupted, 1),
+        // A refused call ends like this.
+        (2, AttemptEnd::Failed, 1),
+        (3, AttemptEnd::Interrupted, 3),
+    ];
+    for (started, how, listed) in attempts {
+        let ticket = labelled(&process, None, started);
+        process.holds(&ticket).await;
+        end(&process, &ticket, how).await;
+        assert_eq!(start().await, Some(second(listed)));
+    }
+    let dies = changed(&labelled(&process, None, 4), |it| it.lease = BRIEF);
+    process.holds(&dies).await;
+    scene.until_expired().await;
+    assert_eq!(start().await, Some(second(4)));
+
+    let succeeds = attempt(&process);
+    process.holds(&succeeds).await;
+    end(&process, &succeeds, AttemptEnd::Succeeded).await;
     scene.end(0).await;
 }

@@ -7,6 +7,7 @@ pub mod handoff_requests;
 pub mod holding;
 pub mod interrupted_list;
 pub mod loss;
+pub mod mark_labels;
 pub mod mark_requests;
 pub mod marks;
 pub mod messages;

@@ -58,7 +58,7 @@ fn steps() -> impl Strategy<Value = Step> {
     let release = (
         ticket(),
         chance(0.15),
-        prop_oneof![3 => Just("succeeded"), 1 => select(&["failed", "interrupted", ""][..])],
+        prop_oneof![3 => Just("succeeded"), 1 => select(&["failed", "interrupted 7 again", ""][..])],
         chance(0.8),
         select(&RESULT_TTLS[..]),
     );
@@ -97,11 +97,9 @@ fn execute(side: &Side, step: &Step, micros: u64) -> String {
             // A result doesn't remove ticket 3 from the queue, so that ticket gets a handoff.
             let record = format!(",\"key\":\"boleto\",\"once\":{}}}", ticket != 3);
             let waited_as = if has_waited { "1" } else { "" };
+            let once = format!("{waited_as} {mark} {ticket} header of {ticket}");
             let ticket = owner_token(ticket);
-            side.call(
-                Script::Acquire,
-                &[&ticket, &record, LEASE, &options, mark, waited_as],
-            )
+            side.call(Script::Acquire, &[&ticket, &record, LEASE, &options, &once])
         }
         Step::Release {
             ticket,
@@ -218,16 +216,16 @@ fn the_fast_paths_of_once_change_nothing_whichever_keys_are_missing() {
         }
         side.save();
     }
-    for subset in 0..=u8::MAX {
+    for subset in 0..1 << KEYS.len() {
         for step in [acquire(2), succeed(1)] {
             sides.iter().for_each(|side| side.restore(subset));
             compare(&sides, &step, now);
         }
     }
-    // The fast acquire depends on five of the eight keys, and the fast release on four.
+    // The fast acquire depends on six of the nine keys, and the fast release on four.
     assert_eq!(
         sides[0].fast_returns(),
-        [1 + 8, 16],
+        [1 + 8, 32],
         "the setup has one new key"
     );
 }

@@ -12,8 +12,8 @@ const STORE_FAST: &str =
     include_str!("../../../../lockruntime/src/backend/redis/scripts/once/store_fast.lua");
 
 /// In the order of the scripts.
-pub(super) const KEYS: [&str; 8] = [
-    "record", "queue", "entries", "counter", "presence", "result", "marks", "late",
+pub(super) const KEYS: [&str; 9] = [
+    "record", "queue", "entries", "counter", "presence", "result", "marks", "late", "labels",
 ];
 
 /// Returns a line with each key's name, TTL and content.
@@ -76,7 +76,7 @@ impl Side {
     }
 
     pub(super) fn call(&self, script: Script, arguments: &[&str]) -> RedisResult<Value> {
-        let start = ["EVALSHA", &self.hashes[script as usize], "8"];
+        let start = ["EVALSHA", &self.hashes[script as usize], "9"];
         self.raw.attempt(&[&start[..], &KEYS, arguments].concat())
     }
 
@@ -93,7 +93,7 @@ impl Side {
     }
 
     /// Restores the keys that have a bit in `subset`, and deletes the others.
-    pub(super) fn restore(&self, subset: u8) {
+    pub(super) fn restore(&self, subset: u16) {
         self.clear();
         for (bit, key) in KEYS.into_iter().enumerate() {
             if subset >> bit & 1 == 1 {
@@ -103,7 +103,7 @@ impl Side {
     }
 
     pub(super) fn dump(&self) -> String {
-        self.raw.run(&[&["EVAL", DUMP, "8"][..], &KEYS].concat())
+        self.raw.run(&[&["EVAL", DUMP, "9"][..], &KEYS].concat())
     }
 
     /// How many acquire requests and how many releases have returned from a fast path.

@@ -1,6 +1,6 @@
 //! Results and marks of `once`: three calls, one after the other or together.
 //!
-//! A lease may end at any moment, and a process may die at any moment. Each release may be executed late, repeatedly or never. An acquire
+//! The first and the last call have the same request. A lease may end at any moment, and a process may die at any moment. Each release may be executed late, repeatedly or never. An acquire
 //! request may be executed once more at any later time.
 
 mod real;
@@ -9,7 +9,7 @@ mod server;
 use stateright::{Checker, Model, Property};
 
 use crate::server::Ticket;
-use server::{Acquired, End, Server};
+use server::{Acquired, End, Header, Server, header_of};
 
 const TICKETS: Ticket = 3;
 
@@ -18,6 +18,7 @@ const STORED: &str = "a result is stored after the release of a success";
 const TOLD: &str = "a function that begins after a payment is told";
 const AT_MOST_ONCE: &str = "a call that refuses never runs after a payment";
 const NO_MARK_WITHOUT_CAUSE: &str = "no mark is left after all calls have failed in order";
+const SAME_REQUEST: &str = "no function begins after a payment of another request";
 const REPEATS: &str = "a function can be told, and then succeed";
 
 #[derive(Clone, Copy, Debug)]
@@ -36,6 +37,7 @@ struct Rules {
     /// The withdrawal for a request in doubt also removes the mark that it may have set.
     withdrawal_unmarks: bool,
     refuses_at_a_mark: bool,
+    compares_headers: bool,
 }
 
 const ALL: Rules = Rules {
@@ -46,13 +48,14 @@ const ALL: Rules = Rules {
     only_failures_unmark: true,
     withdrawal_unmarks: true,
     refuses_at_a_mark: true,
+    compares_headers: true,
 };
 
 #[derive(Clone, Copy, Debug, Hash, PartialEq, Eq)]
 enum Phase {
     Waits,
     Granted {
-        found_mark: bool,
+        found: Option<Header>,
     },
     Runs,
     Leaves(End),
@@ -88,15 +91,22 @@ const REFUSES: Ticket = TICKETS - 1;
 impl World {
     /// Whether a function has begun, and hasn't returned an error.
     fn is_paid(&self) -> bool {
-        let pays = |phase: &Phase| match phase {
-            Phase::Leaves(end) | Phase::Settled(end) => *end != End::Failed,
-            _ => *phase == Phase::Runs,
-        };
-        self.calls.iter().any(pays)
+        self.payers().next().is_some()
     }
 
-    fn begin(&mut self, rules: &Rules, me: Ticket, found_mark: bool) -> Phase {
-        if me == REFUSES && found_mark && rules.refuses_at_a_mark {
+    fn payers(&self) -> impl Iterator<Item = Ticket> {
+        (0..TICKETS).filter(|me| match self.calls[usize::from(*me)] {
+            Phase::Leaves(end) | Phase::Settled(end) => end != End::Failed,
+            phase => phase == Phase::Runs,
+        })
+    }
+
+    fn begin(&mut self, rules: &Rules, me: Ticket, found: Option<Header>) -> Phase {
+        let found_mark = found.is_some();
+        let is_other = found.is_some_and(|header| header != header_of(me));
+        if me == REFUSES && found_mark && rules.refuses_at_a_mark
+            || is_other && rules.compares_headers
+        {
             return Phase::Leaves(End::Failed);
         }
         self.repeated |= found_mark && self.is_paid();
@@ -104,6 +114,8 @@ impl World {
             self.broken = Some(TOLD);
         } else if self.is_paid() && me == REFUSES {
             self.broken = Some(AT_MOST_ONCE);
+        } else if self.payers().any(|payer| header_of(payer) != header_of(me)) {
+            self.broken = Some(SAME_REQUEST);
         }
         Phase::Runs
     }
@@ -162,11 +174,11 @@ impl Model for Rules {
         };
         let change = match step {
             Step::Acquire(me) => match next.server.acquire(self, me) {
-                Acquired::Held { found_mark } => {
+                Acquired::Held { found } => {
                     if next.server.has_result {
                         next.broken = Some(NOT_WHILE_STORED);
                     }
-                    Some((me, Phase::Granted { found_mark }))
+                    Some((me, Phase::Granted { found }))
                 }
                 Acquired::Done => Some((me, Phase::Leaves(End::Failed))),
                 Acquired::Busy => None,
@@ -178,13 +190,13 @@ impl Model for Rules {
             // a stored result has removed all tickets with `once` from the queue
             Step::Handoff(me) if world.server.owner.is_none() && !world.server.has_result => {
                 next.server.owner = Some(me);
-                (!self.asks_after_a_handoff).then_some((me, Phase::Granted { found_mark: false }))
+                (!self.asks_after_a_handoff).then_some((me, Phase::Granted { found: None }))
             }
             Step::Handoff(_) => None,
-            Step::Begin(me) => Some((
-                me,
-                next.begin(self, me, phase(me) == Phase::Granted { found_mark: true }),
-            )),
+            Step::Begin(me) => match phase(me) {
+                Phase::Granted { found } => Some((me, next.begin(self, me, found))),
+                _ => unreachable!("only a call with the lock begins"),
+            },
             Step::Leave(me, end) => Some((me, Phase::Leaves(end))),
             Step::Release(me) => {
                 next.server.release(self, me, end(me));
@@ -219,6 +231,9 @@ impl Model for Rules {
             Property::always(TOLD, |_, world: &World| world.broken != Some(TOLD)),
             Property::always(AT_MOST_ONCE, |_, world: &World| {
                 world.broken != Some(AT_MOST_ONCE)
+            }),
+            Property::always(SAME_REQUEST, |_, world: &World| {
+                world.broken != Some(SAME_REQUEST)
             }),
             Property::always(NO_MARK_WITHOUT_CAUSE, |_, world: &World| {
                 world.server.marks.is_empty()
@@ -257,4 +272,5 @@ fn each_rule_is_needed() {
         NO_MARK_WITHOUT_CAUSE,
     );
     without(|rules| rules.refuses_at_a_mark = false, AT_MOST_ONCE);
+    without(|rules| rules.compares_headers = false, SAME_REQUEST);
 }

@@ -6,7 +6,7 @@ use redis::Value;
 use tests::server::Raw;
 use tests::{RedisServer, timing, wire};
 
-use super::server::{Acquired, End, Server};
+use super::server::{Acquired, End, Server, header_of};
 use super::{ALL, TICKETS};
 use crate::script_texts::{ACQUIRE_ONCE, RELEASE_ONCE, RESULT, WITHDRAW_ONCE};
 use crate::server::Ticket;
@@ -46,9 +46,9 @@ fn key(suffix: &str) -> String {
 fn eval(raw: &Raw, script: &str, arguments: &[&str]) -> Value {
     let (record, others) = (
         wire::record("marks"),
-        ["", ":w", ":n", ":p", ":d", ":m", ":l"].map(key),
+        ["", ":w", ":n", ":p", ":d", ":m", ":l", ":f"].map(key),
     );
-    let mut command = vec!["EVAL", script, "8", &record];
+    let mut command = vec!["EVAL", script, "9", &record];
     command.extend(
         others
             .iter()
@@ -63,16 +63,14 @@ fn acquire(raw: &Raw, ticket: &str) -> Acquired {
         ",\"key\":\"marks\",\"once\":true}",
         "9999999999999 1000 reject   host:1:2:",
     );
-    let reply = eval(
-        raw,
-        ACQUIRE_ONCE[0],
-        &[ticket, rest, HOUR, others, HOUR, ""],
-    );
+    let once = format!(" {HOUR} 1 {}", header_of(ticket.parse().unwrap()));
+    let reply = eval(raw, ACQUIRE_ONCE[0], &[ticket, rest, HOUR, others, &once]);
     match reply.as_sequence().unwrap() {
         [Value::BulkString(word), ..] if word == b"DONE" => Acquired::Done,
         [Value::BulkString(word), ..] if word == b"BUSY" => Acquired::Busy,
-        [_, _, _, Value::Int(found), _] => Acquired::Held {
-            found_mark: *found == 1,
+        [_, _, _, _] => Acquired::Held { found: None },
+        [_, _, _, Value::Int(1), Value::BulkString(header), _] => Acquired::Held {
+            found: Some(header[0] - b'0'),
         },
         other => panic!("{other:?}"),
     }
@@ -85,11 +83,13 @@ fn stored(raw: &Raw) -> Server {
         marks.is_empty() || raw.left(&key(":m")).is_some(),
         "the marks expire"
     );
+    assert_eq!(raw.run::<usize>(&["HLEN", &key(":f")]), marks.len());
+    assert!(marks.is_empty() || raw.left(&key(":f")).is_some());
     let mark = |mark: &String| {
-        (
-            mark.trim_end_matches('!').parse().unwrap(),
-            mark.ends_with('!'),
-        )
+        let ticket = mark.trim_end_matches('!').parse().unwrap();
+        let label: String = raw.run(&["HGET", &key(":f"), mark]);
+        let header = label.strip_prefix("1 ").unwrap().parse().unwrap();
+        ((ticket, mark.ends_with('!')), header)
     };
     Server {
         owner: record.map(|record| wire::owner_of(&record).0.parse().unwrap()),
@@ -119,16 +119,14 @@ fn the_scripts_of_once_do_what_the_model_does() {
                 }
                 Request::Release(me, end) => {
                     let result = if end == End::Succeeded { " \n1" } else { "" };
+                    let ending = match end {
+                        End::Interrupted => format!("interrupted 1 {}", model.header(me + 1)),
+                        End::Succeeded | End::Failed => format!("{end:?}").to_lowercase(),
+                    };
                     eval(
                         &raw,
                         RELEASE_ONCE[0],
-                        &[
-                            &id(me),
-                            &format!("{end:?}").to_lowercase(),
-                            result,
-                            HOUR,
-                            "0",
-                        ],
+                        &[&id(me), &ending, result, HOUR, "0"],
                     );
                     model.release(&ALL, me + 1, end);
                 }

@@ -1,15 +1,25 @@
 //! The server's side of `once`: one function for each script in `scripts/once`. The queue isn't here; a handoff may go to any ticket.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 
 use super::Rules;
 use crate::server::Ticket;
+
+/// Names a request. Every second ticket has the same one.
+pub(super) type Header = u8;
+
+pub(super) fn header_of(me: Ticket) -> Header {
+    me % 2
+}
 
 #[derive(Clone, Copy, Debug, Hash, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Acquired {
     Done,
     Busy,
-    Held { found_mark: bool },
+    /// `found` is the header of the other marks, if there are any.
+    Held {
+        found: Option<Header>,
+    },
 }
 
 #[derive(Clone, Copy, Debug, Hash, PartialEq, Eq, PartialOrd, Ord)]
@@ -23,8 +33,8 @@ pub(super) enum End {
 pub(super) struct Server {
     pub(super) owner: Option<Ticket>,
     pub(super) has_result: bool,
-    /// Each mark's ticket, and whether its attempt is known to be over.
-    pub(super) marks: BTreeSet<(Ticket, bool)>,
+    /// Each mark's ticket, and whether its attempt is known to be over, with its header.
+    pub(super) marks: BTreeMap<(Ticket, bool), Header>,
 }
 
 impl Server {
@@ -35,21 +45,31 @@ impl Server {
         if *self.owner.get_or_insert(me) != me {
             return Acquired::Busy;
         }
-        self.marks.insert((me, false));
-        let found_mark = self.marks.len() > 1;
-        Acquired::Held { found_mark }
+        self.marks.remove(&(me, false));
+        let found = self.marks.values().next().copied();
+        self.marks
+            .insert((me, false), found.unwrap_or(header_of(me)));
+        Acquired::Held { found }
+    }
+
+    /// The header that a ticket sends with its release: the one that its mark has got.
+    pub(super) fn header(&self, me: Ticket) -> Header {
+        self.marks
+            .get(&(me, false))
+            .copied()
+            .unwrap_or(header_of(me))
     }
 
     pub(super) fn release(&mut self, rules: &Rules, me: Ticket, end: End) {
         let (holds, is_free) = (self.owner == Some(me), self.owner.is_none());
-        let has_mark = self.marks.contains(&(me, false));
+        let has_mark = self.marks.contains_key(&(me, false));
         match end {
             End::Failed => self.unmark(rules, me),
             End::Succeeded if holds || has_mark && is_free => self.marks.clear(),
             End::Succeeded => drop(self.marks.remove(&(me, false))),
             End::Interrupted if holds && has_mark => {
+                self.marks.insert((me, true), self.header(me));
                 self.marks.remove(&(me, false));
-                self.marks.insert((me, true));
             }
             End::Interrupted => {}
         }
@@ -69,10 +89,10 @@ impl Server {
     pub(super) fn forget(&mut self) {
         self.has_result = false;
         self.marks
-            .retain(|(ticket, over)| self.owner == Some(*ticket) && !over);
+            .retain(|(ticket, over), _| self.owner == Some(*ticket) && !over);
     }
 
     fn unmark(&mut self, rules: &Rules, me: Ticket) {
-        (self.marks).retain(|mark| *mark != (me, false) && rules.an_error_removes_only_its_own);
+        (self.marks).retain(|mark, _| *mark != (me, false) && rules.an_error_removes_only_its_own);
     }
 }

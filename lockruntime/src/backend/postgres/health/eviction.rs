@@ -1,13 +1,13 @@
 //! Whether the role can end a connection that blocks a key: a paused holder's transaction, or a request that never arrived completely.
 
-use super::{Verdict, problem, schema};
+use super::{Verdict, problem};
 use crate::backend::postgres::pool::Pool;
 use crate::error::BackendError;
 
 /// `login` and `role` differ after `ALTER ROLE login SET role = app`.
 const RIGHTS: &str = "
     WITH own AS (SELECT DISTINCT unnest(ARRAY[session_user, current_user]) AS name)
-    SELECT quote_ident(current_user) AS role, session_user <> current_user AS is_set,
+    SELECT quote_ident(current_user) AS role,
            pg_has_role('pg_signal_backend', 'USAGE') AND pg_has_role('pg_read_all_stats', 'USAGE') AS ends_all,
            (SELECT string_agg(format('GRANT %s TO %I;', needed, name), ' ' ORDER BY needed, name) FROM own, LATERAL (VALUES
                ('EXECUTE ON FUNCTION pg_stat_get_activity', has_function_privilege(name, 'pg_stat_get_activity(integer)', 'EXECUTE')),
@@ -39,19 +39,13 @@ pub(super) async fn check(pool: &Pool) -> Result<Verdict, BackendError> {
     }
     let others = pool.row(OTHER_LOGINS, Vec::new()).await?;
     let role: &str = rights.get("role")?;
-    let whose = match others.get::<Option<&str>>("logins")? {
-        Some(logins) => format!("the connections of {logins}"),
-        None if rights.get("is_set")? && schema::missing(pool).await?.contains(&3) => {
-            "connections of its own login role without migration 3".to_owned()
-        }
-        None => {
-            return Ok(Ok(
-                "the role can terminate connections of its own login role".to_owned(),
-            ));
-        }
+    let Some(logins) = others.get::<Option<&str>>("logins")? else {
+        return Ok(Ok(
+            "the role can terminate connections of its own login role".to_owned(),
+        ));
     };
     Ok(problem(format!(
-        "the role can't terminate {whose}, {EFFECT}; as a superuser, run: GRANT \
-         pg_signal_backend, pg_read_all_stats TO {role};"
+        "the role can't terminate the connections of {logins}, {EFFECT}; as a superuser, run: \
+         GRANT pg_signal_backend, pg_read_all_stats TO {role};"
     )))
 }

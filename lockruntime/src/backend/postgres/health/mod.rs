@@ -3,7 +3,7 @@
 mod activity;
 mod eviction;
 mod replicas;
-pub(super) mod schema;
+mod schema;
 mod server;
 
 use std::time::Duration;

@@ -3,21 +3,17 @@
 use super::Verdict;
 use crate::backend::postgres::pool::Pool;
 use crate::error::{BackendError, BackendErrorKind as Kind};
-use crate::schema::checks;
+use crate::health::Finding;
+use crate::schema::{FOR_BACKEND, checks};
 
 const APPLIED: &str = "SELECT ARRAY(SELECT number FROM lockruntime.migrations) AS applied";
 
-/// The numbers of the migrations that the database lacks.
-pub(super) async fn missing(pool: &Pool) -> Result<Vec<u16>, BackendError> {
+pub(super) async fn check(pool: &Pool) -> Result<Verdict, BackendError> {
     let applied: Vec<i32> = match pool.row(APPLIED, Vec::new()).await {
         Err(error) if error.kind() == Kind::Unsupported => Vec::new(),
         row => row?.get("applied")?,
     };
-    Ok(checks::missing(&applied))
-}
-
-pub(in crate::backend::postgres) async fn check(pool: &Pool) -> Result<Verdict, BackendError> {
-    Ok(checks::migrations(&missing(pool).await?))
+    Ok(checks::migrations(&applied, FOR_BACKEND).map_err(|reason| Finding::LockFails { reason }))
 }
 
 /// `None` if the table is missing or the role may not read it. The storage doesn't need that table.

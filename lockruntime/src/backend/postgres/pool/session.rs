@@ -196,8 +196,8 @@ impl<'a> Session<'a> {
             }
             Kind::Renew => "renew",
             Kind::Heartbeat => "heartbeat",
-            Kind::Release => "release",
-            Kind::Acquire => "acquire",
+            Kind::Release => "release_batch",
+            Kind::Acquire => "acquire_batch",
         };
         let rights = if kind == Kind::Acquire && !self.has_rights {
             " AND lockruntime.check_rights()"

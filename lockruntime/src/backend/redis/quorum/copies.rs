@@ -19,7 +19,7 @@ use tokio::sync::Semaphore;
 
 use super::{FORGETS, Quorum};
 use crate::backend::redis::{CopyReply, Node};
-use crate::backend::{AcquireRequest, Holder, Patience, RenewRequest};
+use crate::backend::{AcquireRequest, Holder, MarkLabel, Patience, RenewRequest};
 use crate::options::{Mode, Sharing};
 use crate::os::backoff::Backoff;
 use crate::os::clock::{self, Moment};
@@ -119,6 +119,7 @@ fn to_first_request(renew: &RenewRequest) -> AcquireRequest {
         once: false,
         waited_as: None,
         mark: None,
+        label: MarkLabel::default(),
         max_waiters: None,
         lease: renew.lease.min(renew.timeout * FIRST_LEASE_IN_TIMEOUTS),
         presence_timeout: Duration::ZERO,

@@ -1,6 +1,7 @@
--- Grants a new key, which has no result, holder, queue, counter or mark. This has the same effect
+-- Grants a new key, which has no result, holder, queue, counter, mark or label. This has the same effect
 -- as ../acquire_fast.lua and mark.lua, with fewer commands. Otherwise it changes nothing.
-if lasts ~= '' and redis.call('EXISTS', KEYS[1], KEYS[2], KEYS[4], M) == 0 then
+if lasts ~= '' and redis.call('EXISTS', KEYS[1], KEYS[2], KEYS[4], KEYS[7], KEYS[9]) == 0 then
+  local M, F = KEYS[7], KEYS[9]
   local time = redis.call('TIME')
   local micros = time[1] .. time[2]
   if #micros ~= 16 then micros = time[1] .. string.sub('00000' .. time[2], -6) end
@@ -14,6 +15,8 @@ if lasts ~= '' and redis.call('EXISTS', KEYS[1], KEYS[2], KEYS[4], M) == 0 then
     redis.call('SET', KEYS[1], record, 'PX', ARGV[3], 'GET')
     redis.call('ZADD', M, mark_ends, ARGV[1])
     redis.call('PEXPIREAT', M, mark_ends)
-    return { 'HELD', now, micros, 0, ARGV[1] }
+    redis.call('HSET', F, ARGV[1], label)
+    redis.call('PEXPIREAT', F, mark_ends)
+    return { 'HELD', now, micros, ARGV[1] }
   end
 end

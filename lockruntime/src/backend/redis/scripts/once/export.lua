@@ -1,6 +1,6 @@
 -- Reads one key's result, or else its last mark, for `lockctl copy`. Changes nothing.
 -- KEYS: as in marks.lua   ARGV: 1 the size of the largest result that the caller has room for
--- Returns: {'RESULT', ms, attempts, result}, {'MARK', ms, attempts}, {'LARGE', bytes}, {'NONE'},
+-- Returns: {'RESULT', ms, attempts, result}, {'MARK', ms, attempts, start or 0, header or ''}, {'LARGE', bytes}, {'NONE'},
 --          {'ENDLESS'} for a result without a TTL, or {'FOREIGN'}.
 --          `attempts` is 0 without marks, 2 if the holder has one, and otherwise 1
 local result = redis.pcall('GET', D)
@@ -23,4 +23,4 @@ if result then
 end
 if attempts == 0 then return { 'NONE' } end
 clock()
-return { 'MARK', math.max(marks[#marks] - now, 0), attempts }
+return { 'MARK', math.max(marks[#marks] - now, 0), attempts, read_labels(now) }

@@ -1,16 +1,25 @@
 -- The end of acquire.lua for a call with `once`: sets the mark of a ticket that has the lock.
--- Returns: {'HELD', now, token, 1 if another ticket has a mark, ticket}, or another reply of acquire.lua
+-- Returns: {'HELD', now, token, 1, their header or '', ticket} if other tickets have marks, or else a reply of acquire.lua
 local MOST_MARKS = 64
--- if the key has a foreign type, this fails before the ticket has the lock
+-- If a key has a foreign type, these fail before the ticket has the lock.
 redis.call('ZCARD', M)
+redis.call('HGET', F, '')
 local reply = acquire()
 if type(reply) == 'string' then reply = { 'HELD', string.sub(reply, 60, 72) + 0, string.sub(reply, 60, 75), ARGV[1] } end
 if reply[1] ~= 'HELD' or lasts == '' then return reply end
-redis.call('ZREMRANGEBYSCORE', M, '-inf', reply[2])
+for _, expired in ipairs(redis.call('ZRANGE', M, '-inf', reply[2], 'BYSCORE')) do unmark(expired) end
 redis.call('ZREM', M, ARGV[1])
 local others = redis.call('ZCARD', M)
-if others >= MOST_MARKS then redis.call('ZREM', M, redis.call('ZRANGE', M, '0', '0')[1]) end
+if others == 0 then
+  redis.call('DEL', F)
+else
+  -- The new mark inherits the header, so that it stays when the first mark has expired.
+  local _, header = read_labels(reply[2])
+  label = string.match(label, '^%d* ') .. header
+  reply[4], reply[5], reply[6] = 1, header, ARGV[1]
+  if others >= MOST_MARKS then unmark(redis.call('ZRANGE', M, '0', '0')[1]) end
+end
 redis.call('ZADD', M, reply[2] + lasts, ARGV[1])
+redis.call('HSET', F, ARGV[1], label)
 expire_marks()
-reply[4], reply[5] = others > 0 and 1 or 0, ARGV[1]
 return reply

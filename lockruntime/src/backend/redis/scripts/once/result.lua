@@ -1,5 +1,6 @@
 -- How long the result and the last mark of an interrupted attempt are still kept. The holder's own mark doesn't count.
--- KEYS: as in marks.lua   ARGV: 1 'forget' to delete them   Returns: {ms of the result, ms of the mark}, negative if there is none
+-- KEYS: as in marks.lua   ARGV: 1 'forget' to delete them
+-- Returns: {ms of the result, ms of the mark, its start or 0}; the first two are negative if there is none
 clock()
 local holder = redis.pcall('GETRANGE', L, '10', '41')
 local forget, left, marked = ARGV[1] == 'forget', redis.call('PTTL', D), -1
@@ -7,11 +8,12 @@ local marks = redis.call('ZRANGE', M, '0', '-1', 'WITHSCORES')
 for i = 1, #marks, 2 do
   if marks[i] ~= holder then
     if marks[i + 1] + 0 > now then marked = marks[i + 1] - now end
-    if forget then redis.call('ZREM', M, marks[i]) end
+    if forget then unmark(marks[i]) end
   end
 end
 if forget then
   redis.call('DEL', D, T)
   expire_marks()
 end
-return { left, marked }
+local start = read_labels(now, holder)
+return { left, marked, start }

@@ -2,7 +2,7 @@
 -- If another ticket holds the lock by now, the result is only stored if its ticket still has its mark. A later success deletes that mark,
 -- and so does an operator who forgets the key.
 -- KEYS: as in marks.lua
--- ARGV: as in release.lua, then 'succeeded', 'failed', 'interrupted' or '', the result or '', for how many ms it is kept, and the arrival
+-- ARGV: as in release.lua, then 'succeeded', 'failed', 'interrupted <label>' or '', the result or '', for how many ms it is kept, and the arrival
 --       number up to which the queue has been searched
 -- Returns: {'MORE', number} if the queue is longer than one call searches; the lock isn't released yet. Else as release.lua
 -- Waiting tickets with `once` don't need the lock any more, so they leave the queue. One ticket of each channel gets a message with the token 0.
@@ -15,6 +15,7 @@
 -- 3. The marks, the queue, and the lock.
 local STEP = 500 -- how many waiting tickets one call looks at
 local searched, kept, result, ending = table.remove(ARGV), table.remove(ARGV), table.remove(ARGV), table.remove(ARGV)
+local label = string.match(ending, '^interrupted (.*)')
 local record = redis.call('GET', L)
 local holds = record and is_ours(record) and owner_of(record) == ARGV[1]
 if holds or result ~= '' then redis.call('ZREM', M, '') end
@@ -38,13 +39,15 @@ if has_result then
   end
 end
 
+redis.call('HGET', F, '') -- as in store_fast.lua
 if ending == 'succeeded' and (holds or own_mark and not record) then
   redis.call('DEL', M)
 elseif ending == 'succeeded' or ending == 'failed' then
-  redis.call('ZREM', M, ARGV[1])
-elseif ending == 'interrupted' and holds and (own_mark or waiters_left > 0) then
+  unmark(ARGV[1])
+elseif label and holds and (own_mark or waiters_left > 0) then
   clock()
-  redis.call('ZREM', M, ARGV[1])
+  redis.call('HSET', F, ARGV[1] .. '!', label)
+  unmark(ARGV[1])
   redis.call('ZADD', M, 'GT', math.max(tonumber(own_mark or 0), waiters_left > 0 and now + waiters_left or 0), ARGV[1] .. '!')
 end
 expire_marks()

@@ -4,10 +4,11 @@
 if ARGV[2] == 'succeeded' and ARGV[3] ~= ''
   and redis.call('GETRANGE', KEYS[1], '10', '41') == ARGV[1]
   and redis.call('EXISTS', KEYS[2], KEYS[5], KEYS[6]) == 0 then
-  local L, D, M = KEYS[1], KEYS[6], KEYS[7]
+  local L, D, M, F = KEYS[1], KEYS[6], KEYS[7], KEYS[9]
   -- The order of these writes matters, as store.lua explains.
   redis.call('ZREM', M, '')
   redis.call('SET', D, ARGV[3], 'PX', ARGV[4], 'GET')
-  redis.call('DEL', M, L)
+  redis.call('HGET', F, '') -- fails before a foreign value is deleted
+  redis.call('DEL', M, F, L)
   return 'FREE'
 end

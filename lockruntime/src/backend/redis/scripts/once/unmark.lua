@@ -1,2 +1,2 @@
 -- Removes the mark of a ticket whose function has failed, or never began. Comes before withdraw.lua.
-if redis.call('ZREM', M, ARGV[1]) == 1 then expire_marks() end
+if unmark(ARGV[1]) then expire_marks() end

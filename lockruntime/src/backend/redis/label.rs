@@ -1,0 +1,33 @@
+//! A mark's label as the scripts store it: its start in ms since 1970, a space, and its header.
+//! Either may be empty.
+
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
+use redis::Value;
+
+use super::reply;
+use crate::backend::MarkLabel;
+
+pub(super) fn write(label: &MarkLabel, text: &mut Vec<u8>) {
+    if let Some(Ok(start)) = label.started.map(|it| it.duration_since(UNIX_EPOCH)) {
+        text.extend(itoa::Buffer::new().format(start.as_millis()).as_bytes());
+    }
+    text.push(b' ');
+    text.extend(label.header.as_deref().unwrap_or_default());
+}
+
+/// Reads a start from a script's reply, where 0 means that it is unknown.
+pub(super) fn read_start(value: &Value) -> Option<SystemTime> {
+    match reply::number(value)? {
+        0 => None,
+        millis => UNIX_EPOCH.checked_add(Duration::from_millis(millis)),
+    }
+}
+
+/// Reads a header from a script's reply, where it is empty if the marks have none.
+pub(super) fn read_header(value: &Value) -> Option<std::sync::Arc<[u8]>> {
+    match value {
+        Value::BulkString(header) if !header.is_empty() => Some(header.as_slice().into()),
+        _ => None,
+    }
+}
