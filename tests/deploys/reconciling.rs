@@ -267,10 +267,7 @@ async fn the_job_decodes_any_text_id_from_its_key_or_fails() {
             });
         times_out.await.unwrap().unwrap_err();
         let entry = locks.list_interrupted("*").await.unwrap().keys.remove(0);
-        assert_eq!(
-            job::decode_id(&entry.key).ok().as_deref(),
-            (id != long).then_some(id)
-        );
+        let whole = ["boleto", id].map(String::from).to_vec();
+        assert_eq!(entry.values(), (id != long).then_some(whole));
     }
-    assert_eq!(job::decode_id("boleto:42:cancelled").ok(), None);
 }

@@ -5,7 +5,6 @@ use std::time::UNIX_EPOCH;
 
 use lockruntime::backend::InterruptedKey;
 use lockruntime::{ConfigError, JobRun, LockManager, Resolution, Resolved};
-use percent_encoding::percent_decode_str;
 use rand::seq::SliceRandom;
 
 // On the page: use crate::bank::{Bank, BankError};
@@ -56,7 +55,11 @@ pub async fn resolve(
     bank: &Bank,
     entry: &InterruptedKey,
 ) -> Result<Resolved, BankError> {
-    let id = decode_id(&entry.key)?.parse()?;
+    let values = entry.values().unwrap_or_default();
+    let [_boleto, id] = values.as_slice() else {
+        return Err("the key doesn't contain one whole id".into());
+    };
+    let id = id.parse()?;
     let ask_the_bank = async {
         let receipt = bank.find_charge(id).await?.ok_or("no charge was found")?;
         // If your payment saves a row, save it here too.
@@ -65,12 +68,4 @@ pub async fn resolve(
         Ok(Resolution::Done(receipt))
     };
     locks.resolve(entry, ask_the_bank).await?
-}
-
-/// A key has its id percent-encoded, and `%~` with a hash replaces the end of a very long one.
-pub(crate) fn decode_id(key: &str) -> Result<String, BankError> {
-    let id = key.strip_prefix("boleto:");
-    let id = id.filter(|id| !id.contains(':') && !id.contains("%~"));
-    let id = id.ok_or("the key doesn't contain one whole id")?;
-    Ok(percent_decode_str(id).decode_utf8()?.into_owned())
 }
