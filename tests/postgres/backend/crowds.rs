@@ -102,7 +102,7 @@ async fn a_writer_waits_for_the_last_reader_of_a_crowd() {
     release_all(readers.drain(1..)).await;
     assert_eq!(locks.snapshot("doc").await.unwrap().waiting.len(), 1);
     release_all(readers.into_iter()).await;
-    timing::soon("the writer enters", writer).await.unwrap();
+    let _writer = timing::soon("the writer enters", writer).await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]

@@ -2,13 +2,11 @@
 
 use lockruntime::BackendErrorKind::Unsupported;
 use lockruntime::schema::MIGRATIONS;
-use tests::fault::Proxy;
 use tests::lockctl::lockctl;
 use tests::postgres::{DATABASE, PostgresServer, Sql, url};
-use tests::{logs, timing};
 
 use super::{
-    POOLER, SERVER, assert_says, assert_works, builder, database, imitate, manager, refusal, waiter,
+    POOLER, SERVER, assert_says, assert_works, builder, database, imitate, manager, refusal,
 };
 
 const NONE: &str = "none://?app=shop&env=test";
