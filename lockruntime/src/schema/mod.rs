@@ -15,6 +15,12 @@ pub(crate) mod row;
 pub(crate) mod script;
 pub(crate) mod sqlstate;
 
+/// Ends each warning about app=app&env=prod in a shared database.
+#[cfg(any(feature = "postgres-no-provider", feature = "transaction"))]
+pub(crate) const KEEP_NAMES: &str = "If production already runs with this pair, keep it there, \
+    because another one would split its locks and lose its results. Give every other service and \
+    environment its own `app` or `env`";
+
 /// One schema migration. It never changes once it is released.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]

@@ -12,10 +12,6 @@ use crate::os::clock::millis_up;
 
 /// How the full name of a lock begins if its manager has neither `app` nor `env`.
 pub(crate) const UNNAMED: &str = "lib_lock:app:prod:";
-/// Ends each warning about those names.
-pub(crate) const KEEP_NAMES: &str = "If production already runs with this pair, keep it there, \
-    because another one would split its locks and lose its results. Give every other service and \
-    environment its own `app` or `env`";
 
 /// The primary key of a key's row.
 #[derive(Clone, Copy)]

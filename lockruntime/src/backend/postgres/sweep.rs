@@ -12,7 +12,7 @@ use crate::backend::Notifier;
 use crate::error::BackendError;
 use crate::health::Finding;
 use crate::os::clock;
-use crate::schema::row::KEEP_NAMES;
+use crate::schema::KEEP_NAMES;
 
 const INTERVAL: Duration = Duration::from_secs(60);
 /// How many keys one statement deletes. Each takes an advisory lock.
