@@ -10,7 +10,7 @@ use tests::{RedisServer, timing};
 const DAY: Duration = Duration::from_secs(24 * 60 * 60);
 
 /// Runs a line in bash, in which `lockctl` is the program. Returns its exit code, and all that it printed.
-fn shell(line: &str, url: Option<&str>) -> (i32, String) {
+pub(crate) fn shell(line: &str, url: Option<&str>) -> (i32, String) {
     let program = Path::new(env!("CARGO_BIN_EXE_lockctl_program"));
     let mut command = Command::new("bash");
     command
@@ -215,8 +215,7 @@ async fn each_listed_mark_has_the_command_that_clears_it_and_no_later_one() {
     let locks = manager(&url, "payments");
     crate::interrupt(&locks, "-it's").await;
     let (_, listed) = shell("lockctl --app payments ls --interrupted", Some(&url));
-    let row = listed.lines().nth(1).unwrap();
-    let (_, command) = row.rsplit_once("  ").unwrap();
+    let command = advised(&listed);
     assert_eq!(shell(command, Some(&url)).0, 0, "{listed}");
     crate::interrupt_with_ttl(&locks, "-it's", DAY * 2).await;
     assert_eq!(shell(command, Some(&url)).0, 3);

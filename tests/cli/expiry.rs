@@ -81,8 +81,11 @@ async fn ls_and_show_print_the_second_at_which_a_mark_expires() {
     for command in [["ls", "--interrupted"], ["show", "k"]] {
         for format in [&[][..], &["--json"]] {
             let out = lockctl(&server.url(), &[&command, format].concat()).out;
-            let mut words = out.split([' ', '"', '\n']);
-            let printed = words.find_map(|word| parse_rfc3339(word).ok()).unwrap();
+            let words = out.split([' ', '"', '\n']);
+            let printed = words
+                .filter_map(|word| parse_rfc3339(word).ok())
+                .max()
+                .unwrap();
             assert!(
                 (ends - SECOND * 2..ends + SECOND * 2).contains(&printed),
                 "{out}"

@@ -22,20 +22,17 @@ async fn marked_keys_are_listed_as_a_table_and_as_json() {
     let starts: Vec<_> = (output.out.lines())
         .map(|line| line.split(' ').next().unwrap())
         .collect();
+    let first = "$'boleto:1\\xe2\\x80\\xae'";
     assert_eq!(
         starts,
-        ["KEY", "$'boleto:1\\xe2\\x80\\xae'", "boleto:2", "an", "2"]
+        ["KEY", first, "", "", "boleto:2", "", "", "2", "Wait"]
     );
-    assert!(output.out.contains(" resolve KEY "), "{output:?}");
 
     let json = lockctl(&server.url(), &["ls", "--interrupted", "--json"]).json();
     let remaining = json["keys"][2]["remainingMs"].as_u64().unwrap();
     assert!((DAY.as_millis() / 2..=DAY.as_millis()).contains(&remaining.into()));
-    let expires = json["keys"][2]["expiresAt"].as_str().unwrap();
-    assert_eq!(
-        json["keys"][2],
-        json!({ "key": "pix:1", "remainingMs": remaining, "expiresAt": expires })
-    );
+    assert_eq!(json["keys"][2]["key"], "pix:1");
+    assert_eq!(json["keys"][2]["neverExpires"], false);
     assert_eq!(json["gaps"], json!([]));
 }
 
@@ -66,9 +63,12 @@ async fn the_advice_for_a_mark_of_the_layer_is_done_without_a_value() {
     let key = format!("idempotency:{0}:{0}", "a".repeat(32));
     interrupt(&server.manager(), &key).await;
     let shown = lockctl(&server.url(), &["show", &key]).out;
-    assert!(shown.contains(&format!("{key} --done\n")), "{shown}");
+    assert!(
+        shown.contains(&format!("{key} --done --expires ")),
+        "{shown}"
+    );
     let listed = lockctl(&server.url(), &["ls", "--interrupted"]).out;
-    assert!(listed.contains("--done without JSON"), "{listed}");
+    assert!(listed.contains(" --done --expires "), "{listed}");
 }
 
 #[test]

@@ -12,6 +12,7 @@ mod expiry;
 mod inspecting;
 mod interrupted;
 mod lists;
+mod marks;
 mod names;
 mod patience;
 mod program;

@@ -54,7 +54,13 @@ async fn each_answer_reaches_the_retries() {
             "--json",
         ],
     );
-    let expected = json!({ "key": "unpaid", "resolved": true, "outcome": "notDone" });
+    let expected = json!({
+        "key": "unpaid",
+        "values": ["unpaid"],
+        "startedAt": shown["startedAt"].as_str().unwrap(),
+        "resolved": true,
+        "outcome": "notDone",
+    });
     assert_eq!((output.code, output.json()), (SUCCESS, expected));
     assert_eq!(retry(&locks, "unpaid").await.unwrap(), [0]);
 }
@@ -144,7 +150,13 @@ async fn a_key_that_is_busy_or_not_marked_stays_as_it_is() {
             "{output:?}"
         );
         let output = lockctl(&server.url(), &["--json", "resolve", key, "--done", "[9]"]);
-        let expected = json!({ "key": key, "resolved": false, "outcome": outcome });
+        let expected = json!({
+            "key": key,
+            "values": [key],
+            "startedAt": null,
+            "resolved": false,
+            "outcome": outcome,
+        });
         assert_eq!((output.code, output.json()), (NOT_HELD, expected));
     }
     assert!(locks.interrupted("held").await.unwrap().is_some());

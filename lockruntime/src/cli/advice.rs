@@ -1,57 +1,23 @@
-//! Commands that `lockctl` advises. People paste them, so each must act on the lock that it is about, or on none.
+//! The parts of advised commands that depend on how `lockctl` was called.
 
 use std::io;
 
 use super::Screen;
 use super::args::StorageArguments;
-use crate::backend::InterruptedKey;
 use crate::key::is_deceptive;
 use crate::net::lock_url::slipped;
-use crate::report;
+use crate::report::Advice;
 pub(super) use crate::report::word;
 
 /// Stands for a URL that may have a password. A command that is pasted with it fails.
 const SAME_URL: &str = "THE_SAME_URL";
 
-/// The options that select the storage and the system of this run.
-#[derive(Clone, Default)]
-pub(super) struct Advice {
-    url: String,
-    system: String,
-}
-
-impl Advice {
-    pub(super) fn new(storage: &StorageArguments, (app, environment): (&str, &str)) -> Self {
-        let url = url_option("--url", "LOCK_URL", storage.url.as_deref());
-        let system = String::new();
-        Self { url, system }.in_system(app, environment)
-    }
-
-    pub(super) fn in_system(&self, app: &str, environment: &str) -> Self {
-        let option = |name: &str, value: &str| match value.starts_with('-') {
-            true => format!(" {name}={}", word(value)),
-            false => format!(" {name} {}", word(value)),
-        };
-        Self {
-            url: self.url.clone(),
-            system: option("--app", app) + &option("--env", environment),
-        }
-    }
-
-    /// The command that clears this mark, and no later one.
-    pub(super) fn not_done(&self, mark: &InterruptedKey) -> String {
-        let options = format!(" --not-done --expires {}", report::expiry(mark.ends));
-        self.command("resolve", &mark.key, &options)
-    }
-
-    /// `options` is empty, or begins with a space.
-    pub(super) fn command(&self, verb: &str, key: &str, options: &str) -> String {
-        let Self { url, system } = self;
-        match key.starts_with('-') {
-            true => format!("lockctl{url}{system} {verb}{options} -- {}", word(key)),
-            false => format!("lockctl{url}{system} {verb} {}{options}", word(key)),
-        }
-    }
+/// Advises commands for the backend, the `app` and the `env` of this run.
+pub(super) fn for_run(storage: &StorageArguments, system: (&str, &str)) -> Advice {
+    Advice::new(
+        url_option("--url", "LOCK_URL", storage.url.as_deref()),
+        system,
+    )
 }
 
 /// The option for the database of this run, if it has one.

@@ -3,21 +3,27 @@
 use std::io;
 
 use super::locks::write_gaps;
-use super::render::{self, Cell, cell, table};
-use super::replace::is_layer_key;
+use super::render::{self, cell, table};
 use super::{NO_REPLY, Outcome, SUCCESS, Screen, advice};
-use crate::backend::InterruptedKey;
+use crate::backend::{InterruptedKey, InterruptedList, Listing};
+use crate::error::BackendError;
 use crate::manager::LockManager;
-use crate::report::{self, time};
+use crate::report;
+
+/// What an operator does between listing a mark and resolving it.
+pub(super) const STEPS: &str = "Wait until the request can't arrive any more, and then ask your \
+    bank what it did. An empty lookup is no proof. If it was done, first write the rows that the \
+    function would have written, because it won't run again.";
 
 const LEFT_OUT: &str =
     "an attempt that still has its lease isn't listed, even if its process has died";
 
 /// `lockctl ls --interrupted`.
 pub(super) async fn list(locks: &LockManager, pattern: &str, screen: &mut Screen<'_>) -> Outcome {
-    let list = locks.list_interrupted(pattern).await?;
+    let list = find(locks, pattern).await?;
     if screen.json {
-        writeln!(screen.out, "{}", render::json(&report::interrupted(&list)))?;
+        let value = report::interrupted(&list, &screen.advice);
+        writeln!(screen.out, "{}", render::json(&value))?;
     } else {
         write_gaps(&list.gaps, screen)?;
         if !list.keys.is_empty() {
@@ -38,47 +44,55 @@ pub(super) async fn list(locks: &LockManager, pattern: &str, screen: &mut Screen
     })
 }
 
-fn write_keys(keys: &[InterruptedKey], screen: &mut Screen<'_>) -> io::Result<()> {
-    let rows: Vec<_> = keys.iter().map(|entry| row(entry, screen)).collect();
-    let head = [
-        "KEY",
-        "MARK ENDS IN",
-        "EXPIRES AT",
-        "IF IT WASN'T DONE, AND NEVER WILL BE",
-    ];
-    table(screen.out, screen.colored, &head, &rows)?;
-    // A bank has no charge for an id that is still escaped, which would suggest `--not-done`.
-    if keys.iter().any(|entry| entry.key.contains('%')) {
-        writeln!(
-            screen.out,
-            "keys are percent-encoded, so decode an id before you search for it: %3A is a colon"
-        )?;
-    }
-    if keys.iter().any(|entry| is_layer_key(&entry.key)) {
-        writeln!(
-            screen.out,
-            "a key of the Idempotency-Key layer (idempotency:HASH:HASH) takes --done without JSON"
-        )?;
-    }
-    writeln!(screen.out, "{LEFT_OUT}")?;
-    writeln!(
-        screen.out,
-        "{} interrupted; each attempt started at its expiry less the TTL of `once`, unless \
-         `record` made its mark. Wait until its request can't arrive any more, ask your bank what \
-         it did (an empty lookup is no proof), and then record that with the command in its row \
-         or, if it was done, with: {}",
-        keys.len(),
-        screen.advice.command("resolve", "KEY", " --done JSON")
-    )
+/// Lists the marks whose key matches with or without its escapes, because people search for an id
+/// as their bank has it.
+pub(super) async fn find(
+    locks: &LockManager,
+    pattern: &str,
+) -> Result<InterruptedList, BackendError> {
+    let may_be_escaped = |c: char| c.is_control() || ":%{}?".contains(c);
+    let wider = pattern.replace(may_be_escaped, "*");
+    let mut list = locks.list_interrupted(&wider).await?;
+    let filter = Listing::new("", pattern);
+    let matches = |text: &str| filter.key_of(text).is_some();
+    list.keys.retain(|entry| {
+        matches(&entry.key)
+            || entry
+                .values()
+                .is_some_and(|parts| matches(&parts.join(":")))
+    });
+    Ok(list)
 }
 
-fn row(entry: &InterruptedKey, screen: &Screen<'_>) -> Vec<Cell> {
-    vec![
-        cell(report::label(&entry.key)),
-        cell(time(entry.remaining)),
-        cell(report::expiry(entry.ends)),
-        cell(screen.advice.not_done(entry)),
-    ]
+fn write_keys(keys: &[InterruptedKey], screen: &mut Screen<'_>) -> io::Result<()> {
+    let mut rows = Vec::new();
+    for entry in keys {
+        let started = report::start(entry.started);
+        rows.push(vec![
+            cell(report::label(&entry.key)),
+            cell(started.as_deref().unwrap_or("unknown")),
+            cell(describe_expiry(entry)),
+            cell(report::values(&entry.key)),
+        ]);
+        let done = screen.advice.done(entry);
+        let not_done = screen.advice.not_done(entry);
+        rows.push(vec![cell(format!("  if it was done: {done}"))]);
+        rows.push(vec![cell(format!(
+            "  if it wasn't, and never will be: {not_done}"
+        ))]);
+    }
+    let head = ["KEY", "STARTED", "EXPIRES", "VALUES"];
+    table(screen.out, screen.colored, &head, &rows)?;
+    writeln!(screen.out, "{} interrupted; {LEFT_OUT}", keys.len())?;
+    writeln!(screen.out, "{STEPS} Replace JSON with its value.")
+}
+
+pub(super) fn describe_expiry(mark: &InterruptedKey) -> String {
+    if report::is_forever(mark.remaining) {
+        return "never".to_owned();
+    }
+    let expiry = report::expiry(mark.ends);
+    format!("{expiry} (in {})", report::time(mark.remaining))
 }
 
 /// Names the system, because with a wrong `--app` or `--env` every payment looks settled.

@@ -32,8 +32,7 @@ use clap::{CommandFactory, Parser};
 
 use crate::error::ConfigError;
 use crate::manager::LockManager;
-use crate::report::explain;
-use advice::Advice;
+use crate::report::{Advice, explain};
 use args::{Arguments, Command, StorageArguments};
 
 /// Success.
@@ -234,7 +233,7 @@ fn act(line: Arguments, screen: &mut Screen<'_>) -> Outcome {
         if line.command.is_about_marks() && !advice::database(database).is_empty() {
             return Err(Stop::Failed(NO_CLAIMS.to_owned(), USAGE_ERROR));
         }
-        screen.advice = Advice::new(&line.storage, locks.system());
+        screen.advice = advice::for_run(&line.storage, locks.system());
         match line.command {
             Command::Ls {
                 pattern,

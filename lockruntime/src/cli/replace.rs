@@ -14,7 +14,7 @@ use super::{NO_REPLY, NOT_HELD, Outcome, SUCCESS, Screen, Stop, USAGE_ERROR};
 use crate::backend::{Replaced, Replacement};
 use crate::key::escape_deceptive;
 use crate::manager::LockManager;
-use crate::report::label;
+use crate::report::{is_layer_key, label};
 use crate::stored::StoredValue;
 
 /// `lockctl resolve --replace`.
@@ -60,15 +60,6 @@ pub(super) async fn replace(
     report(locks, key, &replaced, screen)
 }
 
-/// Whether the key has the form of the layer's keys: `idempotency:HASH:HASH`, with any suffix.
-pub(super) fn is_layer_key(key: &str) -> bool {
-    let is_hash = |part: &str| part.len() == 32 && part.bytes().all(|it| it.is_ascii_hexdigit());
-    matches!(
-        *key.split(':').collect::<Vec<_>>(),
-        ["idempotency", user, key, ..] if is_hash(user) && is_hash(key)
-    )
-}
-
 fn refuse(why: &str, code: u8) -> Stop {
     Stop::Failed(format!("nothing was changed: {why}"), code)
 }
@@ -99,7 +90,7 @@ fn report(locks: &LockManager, key: &str, replaced: &Replaced, screen: &mut Scre
         }
     };
     if screen.json {
-        let value = json!({ "key": key, "resolved": obstacle.is_none(), "outcome": outcome });
+        let value = json!({ "key": key, "values": crate::key::decode(key), "resolved": obstacle.is_none(), "outcome": outcome });
         writeln!(screen.out, "{}", render::json(&value))?;
     }
     if let Some(obstacle) = obstacle {
@@ -112,7 +103,7 @@ fn report(locks: &LockManager, key: &str, replaced: &Replaced, screen: &mut Scre
     if !screen.json {
         writeln!(
             screen.out,
-            "replaced the value of {}: retries get the new one for the rest of its TTL",
+            "replaced the value of {}: retries get the new one, and the result keeps its TTL",
             label(key)
         )?;
     }

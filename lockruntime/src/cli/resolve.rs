@@ -18,6 +18,10 @@ use crate::stored::LARGEST_VALUE;
 /// includes the delay of a reply.
 pub(super) const EXPIRY_TOLERANCE: Duration = Duration::from_secs(2);
 
+const ROWS_FIRST: &str = "This wrote none of the function's own rows, which belong in your database \
+    first. If they are missing, write them now, because the function won't run again, and no list \
+    or reconciling job sees this key any more.";
+
 /// `lockctl resolve`.
 pub(super) async fn resolve(
     locks: &LockManager,
@@ -42,7 +46,8 @@ pub(super) async fn resolve(
     let has_value = matches!(resolution, Resolution::Done(Some(_)));
     let stored_key = locks.stored_key_as_listed(key).await?;
     // This read fails as soon as a connection is refused, while a lock call would keep trying.
-    locks.mark(stored_key.clone()).await?;
+    let ttl = locks.mark(stored_key.clone()).await?;
+    let started = report::start(locks.mark_start(stored_key.clone()).await?);
     let attempt = || try_resolve(locks, &stored_key, resolution.clone(), expires);
     let resolved = match attempt().await? {
         // A late reply makes a mark seem to end later. Nothing has changed, so it is safe to look
@@ -63,22 +68,35 @@ pub(super) async fn resolve(
         advice::about_pasted(key, "resolve", &options(answer, expires), screen)?;
     }
     if screen.json {
-        let value = json!({ "key": key, "resolved": code == SUCCESS, "outcome": outcome });
+        let value = json!({
+            "key": key,
+            "values": crate::key::decode(key),
+            // The start of another mark would give its expiry away.
+            "startedAt": if code == SUCCESS { started.as_deref() } else { None },
+            "resolved": code == SUCCESS,
+            "outcome": outcome,
+        });
         writeln!(screen.out, "{}", render::json(&value))?;
         if code == SUCCESS {
             return Ok(code);
         }
     }
+    let period = if ttl.is_some_and(report::is_forever) {
+        "for good (the result never expires)"
+    } else {
+        "for the rest of the mark's TTL"
+    };
+    let values = report::values(key);
     let show = screen.advice.command("show", key, "");
     let key = label(key);
     match resolved {
         Resolved::Done if has_value => writeln!(
             screen.out,
-            "resolved {key} as done: retries get this value for the rest of the mark's TTL"
+            "resolved {key} as done: retries get this value {period}"
         ),
         Resolved::Done => writeln!(
             screen.out,
-            "resolved {key} as done, without a value: for the rest of the mark's TTL, retries \
+            "resolved {key} as done, without a value: {period}, retries \
              don't run the function, and get the error NoResult"
         ),
         Resolved::NotDone => writeln!(
@@ -115,6 +133,13 @@ pub(super) async fn resolve(
             )
         }
     }?;
+    if code == SUCCESS {
+        let started = started.as_deref().unwrap_or("unknown");
+        writeln!(screen.out, "  values   {values}\n  started  {started}")?;
+    }
+    if resolved == Resolved::Done {
+        writeln!(screen.out, "{ROWS_FIRST}")?;
+    }
     Ok(code)
 }
 

@@ -1,6 +1,8 @@
 //! Locks as JSON, for `lockctl --json` and the dashboard. Times are in milliseconds, dates are RFC 3339 in UTC. Scripts depend on these names.
 
+mod commands;
 mod holders;
+mod marks;
 
 use std::error::Error;
 use std::fmt::Write;
@@ -10,13 +12,17 @@ use serde_json::{Value, json};
 
 #[cfg(feature = "cli")]
 use crate::backend::ServerInfo;
-use crate::backend::{
-    Held, Holder, InterruptedList, Listed, LockState, RenewalState, Snapshot, WaitingTicket,
-};
+use crate::backend::{Held, Holder, Listed, LockState, RenewalState, Snapshot, WaitingTicket};
 use crate::error::{BackendError, BackendErrorKind, LockError};
 use crate::key::is_deceptive;
 use crate::os::clock::{self, Moment};
+pub(crate) use commands::Advice;
+#[cfg(feature = "cli")]
+pub(crate) use commands::is_layer_key;
 pub(crate) use holders::{Holders, LockList};
+pub(crate) use marks::interrupted;
+#[cfg(feature = "cli")]
+pub(crate) use marks::{is_forever, start, values};
 
 /// An error with its sources, which have the address and the advice.
 pub(crate) fn explain(mut error: &(dyn Error + 'static)) -> String {
@@ -124,21 +130,6 @@ pub(crate) fn list(LockList { inventory, shared }: &LockList) -> Value {
     let describe = |lock: &Listed| listed(lock, shared.get(&lock.key));
     let locks: Vec<_> = inventory.locks.iter().map(describe).collect();
     json!({ "locks": locks, "gaps": inventory.gaps })
-}
-
-/// The keys of interrupted attempts, and why some may be missing.
-pub(crate) fn interrupted(list: &InterruptedList) -> Value {
-    let entries = list.keys.iter();
-    let keys: Vec<_> = entries
-        .map(|entry| {
-            json!({
-                "key": entry.key,
-                "remainingMs": millis(entry.remaining),
-                "expiresAt": expiry(entry.ends),
-            })
-        })
-        .collect();
-    json!({ "keys": keys, "gaps": list.gaps })
 }
 
 /// One lock and its queue.

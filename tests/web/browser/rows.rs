@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use lockruntime::OnInterrupted;
 use serde_json::{Value, json};
 use tests::{RedisServer, wire};
 
@@ -129,4 +130,44 @@ async fn the_filter_takes_patterns_and_no_key_looks_like_another() {
         filter(&mut page, text);
         assert_eq!(list_texts(&mut page, ".lock button"), shown, "{text}");
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs Chromium; ./tests/run --rest runs it"]
+async fn a_mark_has_its_values_its_start_and_the_commands_of_the_server() {
+    let server = RedisServer::start();
+    let locks = connect(&server.url()).await;
+    for id in ["urn:bank:55", "7"] {
+        let key = lockruntime::key!("payout:<id>");
+        let (started, has_started) = tokio::sync::oneshot::channel();
+        let request = locks.lock(&key).once(Duration::MAX);
+        let attempt = request.on_interrupted(OnInterrupted::Run).run(async {
+            started.send(()).unwrap();
+            std::future::pending::<Result<u64, ()>>().await
+        });
+        tokio::select! {
+            _ = attempt => panic!("{key} didn't run"),
+            _ = has_started => {}
+        }
+        locks.lock(&key).run(async {}).await.unwrap();
+    }
+    let (_lockctl, mut page) = open_lockctl(&server.url());
+    page.click("#read");
+    page.until_text("#markstate", "2 interrupted");
+    assert!(page.text("#marks").contains("first write the rows"));
+    filter(&mut page, "urn:bank:55");
+    let mark = page.evaluate("marks.keys.find(mark => mark.key.includes('urn'))");
+    let field = |name| mark.get(name).and_then(Value::as_str).unwrap();
+    let resolve = "lockctl --app tests --env kit resolve payout:urn%3Abank%3A55";
+    let expires = field("expiresAt");
+    assert_eq!(
+        list_texts(&mut page, "#markrows td"),
+        json!([
+            "payout | urn:bank:55\npayout:urn%3Abank%3A55",
+            field("startedAt"),
+            "never",
+            format!("{resolve} --done JSON --expires {expires}"),
+            format!("{resolve} --not-done --expires {expires}"),
+        ])
+    );
 }

@@ -138,12 +138,17 @@ Example:
         override_usage = "lockctl resolve [OPTIONS] <KEY> <--done [JSON]|--not-done --expires <TIME>>",
         after_help = "\
 Follow these steps in order, or the next call may pay a second time:
-  1. Run `ls --interrupted`, and note when the mark expires. That time less the TTL of `once` is
-     when the attempt started.
+  1. Run `ls --interrupted`, which prints when the attempt started, its values, and both commands.
   2. Wait until the attempt's request can't arrive any more.
   3. Ask your bank what happened. An empty lookup doesn't prove that nothing did, because it can lag
      or leave out scheduled payments. If in doubt, leave the mark.
-  4. Record the answer. Give --not-done the time from step 1, so that it can't clear a newer mark.
+  4. If it was done, first write the rows that the function would have written, because it won't
+     run again, and no list or reconciling job sees the key afterwards.
+  5. Run the command from step 1. Its --expires keeps it from settling a newer mark, also for a mark
+     that never expires.
+
+The result belongs to the mark's request, so a retry with another fingerprint gets OtherRequest. A
+mark of `record`, or of a release before 0.3, has no fingerprint, so any request gets its result.
 
 The JSON must have the type that the function stores, which is the T of its Result<T, E>: null for
 (), [201, value] for a status with a value, and a whole response behind `impl IntoResponse`. lockctl
@@ -162,7 +167,7 @@ just changed. After exit code 1 the answer may have been recorded, so check with
 
 Examples:
   lockctl ls --interrupted
-  lockctl resolve boleto:42 --done '{\"receipt\":\"r-7\",\"cents\":1500}'
+  lockctl resolve boleto:42 --done '{\"receipt\":\"r-7\",\"cents\":1500}' --expires 2027-01-07T14:01:55Z
   lockctl resolve boleto:42 --done '{\"receipt\":\"r-7\",\"cents\":1050}' --replace
   lockctl resolve boleto:43 --not-done --expires 2027-01-07T14:03:09Z"
     )]

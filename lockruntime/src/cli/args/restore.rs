@@ -26,9 +26,10 @@ Exit codes:
      a mark: repeat the command once its lease has ended. Or the source is empty
 
 With --json, the report has `write`, `source`, `target`, `warnings`, `keys`, `counts`, `gaps` and
-`complete`. Each entry of `keys` has a `key`, a `reason`, and one of these as its `problem`:
-mayHaveRunTwice, hadMark, locked, running, valueDropped or failed. `counts` has `results` and
-`marks`, which were or would be written, and `hadResult`, `hadMark`, `expired`, `locked` and `failed`.";
+`complete`. Each entry of `keys` has a `key`, its decoded `values`, the `startedAt` of a mark on the
+source or null, a `reason`, and one of these as its `problem`: mayHaveRunTwice, hadMark, locked,
+running, valueDropped or failed. `counts` has `results` and `marks`, which were or would be written,
+and `hadResult`, `hadMark`, `expired`, `locked` and `failed`.";
 
 const COPY_HELP: &str = "\
 Without --write, this changes nothing, and prints what it would do. The target is the backend of
@@ -95,8 +96,8 @@ Where a file could mean two things, this stops, and names the line and the cause
 Without it, retries don't run, and get the error \"Already done\". A result replaces a mark, and
 the report lists those keys.
 
---interrupted stores marks, which you then list and resolve. A key that has a mark keeps it. The
-expiry of a new mark counts from now, so it doesn't tell when the attempt started.
+--interrupted stores marks, which you then list and resolve. A key that has a mark keeps it. A new
+mark expires one TTL from now, and has no start time.
 
 What it can't do:
   - `within` and `transaction` keep their results in your database. Never record their keys, because

@@ -21,6 +21,7 @@ use crate::backend::export::{Content, Entry};
 use crate::key::LockKey;
 use crate::manager::LockManager;
 use crate::os::clock;
+use crate::report;
 use crate::stored::{MarkLabel, OnceCall, OnceOptions};
 use column::Column;
 use table::Table;
@@ -166,7 +167,11 @@ fn describe<'a>(
             "results without a value: retries don't run, and get the error \"Already done\"",
         )
     };
-    let ttl = humantime::format_duration(arguments.ttl);
+    let ttl = if report::is_forever(arguments.ttl) {
+        "forever, so they never expire".to_owned()
+    } else {
+        format!("{} from now", humantime::format_duration(arguments.ttl))
+    };
     let mut file = format!(
         "{name}, distinct keys: {}, repeated rows: {}",
         rows.distinct.len(),
@@ -190,7 +195,7 @@ fn describe<'a>(
                 "these, and the app and env below, must be exactly your service's".to_owned(),
             ),
             ("stores", effect.to_owned()),
-            ("TTL", format!("{ttl} from now")),
+            ("TTL", ttl),
         ],
         source: json!({
             "file": name,
@@ -201,6 +206,7 @@ fn describe<'a>(
             "firstKeys": first_keys,
             "stores": stores,
             "ttlMs": clock::millis_up(arguments.ttl),
+            "neverExpires": report::is_forever(arguments.ttl),
         }),
         warnings: Vec::from_iter(rows.warning.clone()),
     }

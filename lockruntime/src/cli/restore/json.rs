@@ -7,7 +7,9 @@ use serde_json::{Map, Value, json};
 use super::Plan;
 use super::rules::Concern;
 use super::tally::{COUNTS, Tally};
+use crate::backend::export::Entry;
 use crate::cli::render;
+use crate::{key, report};
 
 pub(super) fn write_plan(plan: &Plan<'_>, out: &mut dyn Write) -> io::Result<()> {
     write!(
@@ -21,15 +23,21 @@ pub(super) fn write_plan(plan: &Plan<'_>, out: &mut dyn Write) -> io::Result<()>
 }
 
 pub(super) fn write_key(
-    key: &str,
+    entry: &Entry,
     concern: &Concern,
     is_first: bool,
     out: &mut dyn Write,
 ) -> io::Result<()> {
     let ((problem, _), reason) = concern.describe();
-    let entry = json!({ "key": key, "problem": problem, "reason": reason });
+    let value = json!({
+        "key": entry.key,
+        "values": key::decode(&entry.key),
+        "startedAt": report::start(entry.label.started),
+        "problem": problem,
+        "reason": reason,
+    });
     let comma = if is_first { "" } else { "," };
-    write!(out, "{comma}{}", render::json(&entry))
+    write!(out, "{comma}{}", render::json(&value))
 }
 
 pub(super) fn write_end(

@@ -81,8 +81,8 @@ impl<'a, 'screen> Restore<'a, 'screen> {
                 .take_while(|_| ready(goes_on.get()))
                 .map(|entry| handle(self.target, entry, self.origin, self.writes))
                 .buffer_unordered(CONCURRENT_KEYS);
-            while let Some((key, verdict)) = verdicts.next().await {
-                self.report.add(key, &verdict);
+            while let Some((entry, verdict)) = verdicts.next().await {
+                self.report.add(entry, &verdict);
                 if self.report.has_lost_output() || verdict.is_backend_failure() {
                     goes_on.set(false);
                 }
@@ -114,7 +114,7 @@ async fn handle<'e>(
     entry: &'e Entry,
     origin: Origin,
     writes: bool,
-) -> (&'e str, Verdict) {
+) -> (&'e Entry, Verdict) {
     let mut verdict = match (LockKey::as_listed(&entry.key), &entry.content) {
         (None, _) | (_, Content::Foreign) => Verdict::failed(Concern::ForeignOnSource),
         (_, Content::WithoutTtl) => Verdict::failed(Concern::WithoutTtl),
@@ -126,7 +126,7 @@ async fn handle<'e>(
     if entry.is_running {
         verdict.concerns.push(Concern::Running);
     }
-    (&entry.key, verdict)
+    (entry, verdict)
 }
 
 async fn try_handle(

@@ -9,6 +9,7 @@ use super::progress::Progress;
 use super::rules::{Concern, Verdict};
 use super::tally::Tally;
 use super::{Plan, json, text};
+use crate::backend::export::Entry;
 use crate::cli::render::clean;
 use crate::cli::{NO_REPLY, Outcome, SUCCESS, Screen, Stop};
 
@@ -35,22 +36,22 @@ impl<'a, 'screen> Report<'a, 'screen> {
         })
     }
 
-    pub(super) fn add(&mut self, key: &str, verdict: &Verdict) {
+    pub(super) fn add(&mut self, entry: &Entry, verdict: &Verdict) {
         self.tally.add(verdict);
         for concern in &verdict.concerns {
-            if let Err(error) = self.write_key(key, concern) {
+            if let Err(error) = self.write_key(entry, concern) {
                 self.output_error.get_or_insert(error);
             }
         }
         self.progress.show(self.tally.total(), self.screen);
     }
 
-    fn write_key(&mut self, key: &str, concern: &Concern) -> io::Result<()> {
+    fn write_key(&mut self, entry: &Entry, concern: &Concern) -> io::Result<()> {
         self.progress.erase(self.screen);
         if self.screen.json {
-            json::write_key(key, concern, !self.has_listed, self.screen.out)?;
+            json::write_key(entry, concern, !self.has_listed, self.screen.out)?;
         } else {
-            text::write_key(key, concern, self.screen.out)?;
+            text::write_key(entry, concern, self.screen.out)?;
         }
         self.has_listed = true;
         self.screen.out.flush()

@@ -5,8 +5,10 @@ use std::io::{self, Write};
 use super::Plan;
 use super::rules::{Concern, Handled};
 use super::tally::{COUNTS, Tally, count_keys};
+use crate::backend::export::Entry;
 use crate::cli::render::{self, cell, clean};
 use crate::cli::{NOT_HELD, SUCCESS, Screen, advice};
+use crate::report;
 
 pub(super) fn write_plan(plan: &Plan<'_>, out: &mut dyn Write) -> io::Result<()> {
     let target = ("to", plan.target.to_line());
@@ -18,9 +20,17 @@ pub(super) fn write_plan(plan: &Plan<'_>, out: &mut dyn Write) -> io::Result<()>
     writeln!(out)
 }
 
-pub(super) fn write_key(key: &str, concern: &Concern, out: &mut dyn Write) -> io::Result<()> {
+pub(super) fn write_key(entry: &Entry, concern: &Concern, out: &mut dyn Write) -> io::Result<()> {
     let ((_, label), reason) = concern.describe();
-    writeln!(out, "{}  {label}: {}", advice::word(key), clean(reason))
+    let key = &entry.key;
+    writeln!(out, "{}  {label}: {}", advice::word(key), clean(reason))?;
+    if key.contains('%') {
+        writeln!(out, "  values   {}", report::values(key))?;
+    }
+    if let Some(started) = report::start(entry.label.started) {
+        writeln!(out, "  started  {started} (the source's attempt)")?;
+    }
+    Ok(())
 }
 
 pub(super) fn write_counts(tally: &Tally, writes: bool, screen: &mut Screen<'_>) -> io::Result<()> {

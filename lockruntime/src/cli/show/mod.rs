@@ -3,7 +3,9 @@
 mod fetch;
 mod print;
 
-use super::interrupted::write_marks_elsewhere;
+use std::io;
+
+use super::interrupted::{self, write_marks_elsewhere};
 use super::locks::hint;
 use super::render::clean;
 use super::{NOT_HELD, Outcome, SUCCESS, Screen, advice};
@@ -55,9 +57,27 @@ pub(super) async fn show(
         print::write_summary(locks, key, &state, database, screen)?;
         print::write_details(key, &state, screen)?;
         if found_nothing && locks.has_storage() {
+            write_escaped_marks(locks, key, screen).await?;
             hint(locks, key, "show", screen).await?;
             write_marks_elsewhere(locks, key, screen).await?;
         }
     }
     Ok(code)
+}
+
+/// Prints the marks whose key has these values, because an id with a colon is escaped in its key.
+async fn write_escaped_marks(
+    locks: &LockManager,
+    key: &str,
+    screen: &mut Screen<'_>,
+) -> io::Result<()> {
+    // This is only a hint, so an error is ignored.
+    for mark in interrupted::find(locks, key).await.unwrap_or_default().keys {
+        let show = screen.advice.command("show", &mark.key, "");
+        writeln!(
+            screen.out,
+            "a matching mark exists under another key: {show}"
+        )?;
+    }
+    Ok(())
 }

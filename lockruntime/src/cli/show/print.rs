@@ -1,17 +1,18 @@
 //! Prints the state of one key, as text or as JSON.
 
 use std::io;
+use std::time::Duration;
 
 use super::fetch::KeyState;
 use crate::backend::{Held, RECORD_VERSION, RenewalState, WaitingTicket};
+use crate::cli::interrupted::{STEPS, describe_expiry};
 use crate::cli::render::{
     self, Tone, caller, cell, clean, function, painted, process, table, toned,
 };
-use crate::cli::replace::is_layer_key;
 use crate::cli::transactions::Transaction;
 use crate::cli::{NO_REPLY, NOT_HELD, Screen, advice, transaction_table};
 use crate::manager::LockManager;
-use crate::report::{self, label, time};
+use crate::report::{self, is_layer_key, label, time};
 
 /// Reports a key whose value isn't a lock.
 pub(super) fn write_broken(key: &str, what: &str, screen: &mut Screen<'_>) -> io::Result<()> {
@@ -47,6 +48,15 @@ pub(super) fn write_json(
     }
     if let (Some(mark), Some(fields)) = (&state.mark, value.as_object_mut()) {
         fields.insert("expiresAt".to_owned(), report::expiry(mark.ends).into());
+        fields.insert("startedAt".to_owned(), report::start(mark.started).into());
+    }
+    if let Some(fields) = value.as_object_mut() {
+        let left = state.result.or(state.mark.as_ref().map(|it| it.remaining));
+        fields.insert("values".to_owned(), crate::key::decode(key).into());
+        fields.insert(
+            "neverExpires".to_owned(),
+            left.map(report::is_forever).into(),
+        );
     }
     if let Some(fields) = value.as_object_mut().filter(|_| database.is_some()) {
         let all = state
@@ -103,22 +113,22 @@ pub(super) fn write_summary(
         writeln!(
             screen.out,
             "\nThe key was claimed but has no result: the function started, and its outcome is \
-             unknown. Calls with `once` are refused for another {}.\nCheck the rows that it \
+             unknown. Calls with `once` are refused {}.\nCheck the rows that it \
              writes. Then, to let it run again: {forget}",
-            time(left),
+            describe_ttl(left),
         )?;
     } else if let Some(left) = state.result {
-        let left = time(left);
+        let left = describe_ttl(left);
         if state.lacks_value {
             writeln!(
                 screen.out,
-                "\nThe function has succeeded, but no value is stored. For another {left}, calls \
-                 with `once` don't run, and get `NoResult`."
+                "\nThe function has succeeded, but no value is stored. Calls with `once` don't \
+                 run, and get `NoResult` {left}."
             )?;
         } else {
             writeln!(
                 screen.out,
-                "\nThe function has succeeded. Calls with `once` get the stored result for another \
+                "\nThe function has succeeded. Calls with `once` get the stored result \
                  {left}, or `NoResult` if their type can't read it."
             )?;
         }
@@ -137,23 +147,18 @@ pub(super) fn write_summary(
             "If its work is safe to repeat, which a payment isn't, let it run again: {forget}"
         )?;
     } else if let Some(mark) = &state.mark {
-        let expires = report::expiry(mark.ends);
-        let (purpose, done) = if is_layer_key(key) {
-            ("keep retries from running the handler", " --done")
-        } else {
-            ("give retries the function's value", " --done JSON")
-        };
+        let started = report::start(mark.started);
         writeln!(
             screen.out,
-            "\nAn earlier attempt was interrupted, and may have done its work. For another {}, \
-             calls with `once` are notified of this or refused, depending on \
-             `on_interrupted`.\nIts mark expires at {expires}, and it started at that time less \
-             the TTL of `once`.\nWait until its request can't arrive any more, and then ask your \
-             bank what it did. An empty lookup is no proof, and an answer from before this output \
-             may be about an older attempt.\nIf it did its work, {purpose}: {}\nIf it didn't and \
-             never will: {}",
-            time(mark.remaining),
-            screen.advice.command("resolve", key, done),
+            "\nAn earlier attempt was interrupted, and may have done its work. Until its mark \
+             expires, calls with `once` are notified of this or refused, depending on \
+             `on_interrupted`.\n  values   {}\n  started  {}\n  expires  {}\n{STEPS} An answer \
+             from before this output may be about an older attempt.\nIf it did its work: {}\nIf it \
+             didn't and never will: {}",
+            report::values(key),
+            started.as_deref().unwrap_or("unknown"),
+            describe_expiry(mark),
+            screen.advice.done(mark),
             screen.advice.not_done(mark),
         )?;
     } else if state.database.is_unreadable() {
@@ -168,6 +173,14 @@ pub(super) fn write_summary(
         writeln!(screen.out, "\nThe key has no stored result under {system}.")?;
     }
     Ok(())
+}
+
+fn describe_ttl(left: Duration) -> String {
+    if report::is_forever(left) {
+        "for good (it never expires)".to_owned()
+    } else {
+        format!("for another {}", time(left))
+    }
 }
 
 /// Writes the holders, the waiters and the transactions, with advice.

@@ -138,7 +138,7 @@ function readFilter() {
   const source = text.replace(/\*+/g, '*').replace(/[\\^$.*+?()[\]{}|]/g, sign => wildcards[sign] || '\\' + sign);
   const pattern = new RegExp('^' + source + '$', 'su');
   const fits = name => name.toLowerCase().includes(text) || pattern.test(name.toLowerCase());
-  return ({ key, label }) => [key, label].some(fits);
+  return ({ key, label, values }) => [key, label, ...values ? [values.join(':'), ...values] : []].some(fits);
 }
 
 // The state of a lock, its style, and its urgency.
@@ -356,8 +356,7 @@ async function readMarks() {
   try {
     // The server may have to wait for its turn to scan.
     marks = await request('interrupted', TIMEOUT_MS * 50);
-    marks.keys.forEach((mark, index) => { mark.label = mark.word = marks.words[index]; });
-    marks.keys.sort((a, b) => a.remainingMs - b.remainingMs);
+    marks.keys.sort((a, b) => a.expiresAt.localeCompare(b.expiresAt) || byKey(a, b));
     marksAt = asked;
     marksStatus = '';
   } catch (error) {
@@ -368,16 +367,19 @@ async function readMarks() {
   renderAges();
 }
 
+// A line break inside `--not-done` would leave a line that starts with "done".
+function createCommand(command) {
+  return element('code', '', ...command.split(/( --[a-z-]+)/).map((part, index) =>
+    index % 2 ? element('span', '', ' ', element('span', 'option', part.slice(1))) : part));
+}
+
 function createMark(mark) {
-  const option = (name, value) => name + (value.startsWith('-') ? '=' : ' ') + value;
-  const command = answer => ['lockctl', option('--app', marks.app), option('--env', marks.env), 'resolve',
-    ...mark.key.startsWith('-') ? [answer, '--', mark.word] : [mark.word, answer]].join(' ');
-  const line = element('tr', '', ...cells('', 'expires at', 'if it was done', "if it wasn't, and never will be"));
-  // The responses of the Idempotency-Key layer can't be written by hand.
-  const done = /^idempotency:[0-9a-f]{32}:[0-9a-f]{32}/.test(mark.key) ? '--done' : '--done JSON';
-  fill(line.children, [[mark.key], [mark.expiresAt, 'number']]);
-  line.children[2].append(element('code', '', command(done)));
-  line.children[3].append(element('code', '', command('--not-done --expires ' + mark.expiresAt)));
+  const line = element('tr', '', ...cells('', 'started', 'expires', 'if it was done', "if it wasn't, and never will be"));
+  const [values, started, expires, done, notDone] = line.children;
+  values.append(element('div', 'key', mark.valuesLabel), element('div', 'key faint', mark.label));
+  fill([started, expires], [[mark.startedAt || 'unknown', 'number'], [mark.neverExpires ? 'never' : mark.expiresAt, 'number']]);
+  done.append(createCommand(mark.commands.done));
+  notDone.append(createCommand(mark.commands.notDone));
   return line;
 }
 

@@ -14,10 +14,9 @@ use tokio::task::JoinHandle;
 
 use super::budget::Budget;
 use super::seen::Seen;
-use crate::backend::InterruptedList;
 use crate::manager::LockManager;
 use crate::os::clock::{self, Moment};
-use crate::report::{self, LockList, explain};
+use crate::report::{self, Advice, LockList, explain};
 
 /// Pages share a list that is younger than this, and wait this long for a newer one.
 const FRESH: Duration = Duration::from_millis(500);
@@ -118,8 +117,9 @@ impl Scanner {
         if read.as_ref().is_ok_and(|list| list.gaps.is_empty()) {
             scans.budget.charge(started, clock::now());
         }
+        let advice = Advice::new(String::new(), self.locks.system());
         let list = match read {
-            Ok(list) => Ok(Arc::new(describe_marks(&list, self.locks.system()))),
+            Ok(list) => Ok(Arc::new(report::interrupted(&list, &advice))),
             Err(error) => Err(explain(&error)),
         };
         scans.last = Some((started, list.clone()));
@@ -166,16 +166,4 @@ impl Scanner {
 )]
 fn spawn<T: Send + 'static>(scan: impl Future<Output = T> + Send + 'static) -> JoinHandle<T> {
     tokio::spawn(scan)
-}
-
-/// Adds what the page's commands need: the names, and each key as a shell reads it.
-fn describe_marks(list: &InterruptedList, (app, environment): (&str, &str)) -> Value {
-    let mut described = report::interrupted(list);
-    let words = list.keys.iter().map(|entry| report::word(&entry.key));
-    if let Some(fields) = described.as_object_mut() {
-        fields.insert("words".to_owned(), words.collect());
-        fields.insert("app".to_owned(), app.into());
-        fields.insert("env".to_owned(), environment.into());
-    }
-    described
 }
