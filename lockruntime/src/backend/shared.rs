@@ -3,7 +3,7 @@
 use std::fmt;
 use std::ops::Deref;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use super::export::{Export, Server};
 use super::{
@@ -120,6 +120,10 @@ macro_rules! forward {
 
         fn mark(&self, record: &str) -> BoxFuture<Result<Option<Duration>, BackendError>> {
             (**self).mark(record)
+        }
+
+        fn mark_start(&self, record: &str) -> BoxFuture<Result<Option<SystemTime>, BackendError>> {
+            (**self).mark_start(record)
         }
 
         fn caller_connections(&self) -> Option<CallerConnections> {

@@ -26,8 +26,8 @@ pub(super) fn read_start(value: &Value) -> Option<SystemTime> {
 
 /// Reads a header from a script's reply, where it is empty if the marks have none.
 pub(super) fn read_header(value: &Value) -> Option<std::sync::Arc<[u8]>> {
-    match value {
-        Value::BulkString(header) if !header.is_empty() => Some(header.as_slice().into()),
-        _ => None,
-    }
+    let Value::BulkString(header) = value else {
+        return None;
+    };
+    (!header.is_empty()).then(|| header.as_slice().into())
 }
