@@ -66,11 +66,11 @@ impl Verb {
     #[must_use]
     pub fn of(request: &Request) -> Option<Self> {
         match request.function() {
-            Some("acquire") => Some(Self::Acquire),
+            Some("acquire" | "acquire_batch") => Some(Self::Acquire),
             Some("heartbeat") => Some(Self::Heartbeat),
             Some("renew") => Some(Self::Renew),
             // also for withdrawals
-            Some("release") => Some(Self::Release),
+            Some("release" | "release_batch") => Some(Self::Release),
             None if request.is_script() => Self::of_arguments(&request.arguments()),
             Some(_) | None => None,
         }

@@ -68,6 +68,12 @@ impl ServerError<'_> {
         matches!(self.code, "3F000" | "42P01" | "42703" | "42883")
     }
 
+    /// Whether a prepared statement is missing, exists already, or is that of another client. A pooler without them causes all three.
+    pub(crate) fn is_about_prepared_statement(&self) -> bool {
+        matches!(self.code, "26000" | "42P05")
+            || self.code == "08P01" && self.message.starts_with("bind message")
+    }
+
     /// The error's kind, and advice, which may be empty. `None` for a code that says nothing about the library's needs: its meaning
     /// depends on whose statement has failed.
     pub(crate) fn meaning(&self, task: Task, role: Option<&str>) -> Option<(Kind, String)> {
@@ -179,12 +185,6 @@ impl ServerError<'_> {
     /// other classes blame the statement, its data or its transaction.
     pub(crate) fn may_be_outage(&self) -> bool {
         !matches!(self.class(), "0A" | "22" | "23" | "25" | "2D" | "42" | "P0")
-    }
-
-    /// Whether a prepared statement is missing, exists already, or is that of another client. A pooler without them causes all three.
-    pub(crate) fn is_about_prepared_statement(&self) -> bool {
-        matches!(self.code, "26000" | "42P05")
-            || self.code == "08P01" && self.message.starts_with("bind message")
     }
 
     /// Whether the server or a pooler closes the connection after this error.

@@ -122,11 +122,12 @@ enum Action {
 struct Waiting {
     replies: VecDeque<Option<(watch::Sender<bool>, Option<Close>)>>,
     resp3: bool,
+    statements: postgres::Statements,
 }
 
 impl Waiting {
     fn request(&mut self, message: &[u8], is_postgres: bool, traps: &Traps) -> Action {
-        let request = match is_postgres.then(|| postgres::statement(message)) {
+        let request = match is_postgres.then(|| self.statements.find(message)) {
             None => Request::parse(message),
             Some(Some(statement)) => Request::sql(statement),
             Some(None) => return Action::Forward,

@@ -1,5 +1,7 @@
 //! Splits the protocol of PostgreSQL into messages.
 
+use std::collections::HashMap;
+
 use super::resp::Malformed;
 
 /// A client's request for TLS. What follows can't be read.
@@ -22,12 +24,25 @@ pub(super) fn first_message(bytes: &[u8]) -> Result<Option<usize>, Malformed> {
     Ok(end.filter(|end| *end <= bytes.len()))
 }
 
-/// The SQL of a client's message that begins a request: nothing for the login. The server ends each reply with [`ends_a_reply`].
-pub(super) fn statement(message: &[u8]) -> Option<&[u8]> {
-    match message.first()? {
-        0 => Some(b""),
-        b'P' | b'Q' => message.get(5..),
-        _ => None,
+/// The statements that the backend has prepared on one connection, by their names.
+#[derive(Default)]
+pub(super) struct Statements(HashMap<Vec<u8>, Vec<u8>>);
+
+impl Statements {
+    /// The SQL of a client's message that begins a request: nothing for the login, and `PREPARE`
+    /// if the backend only prepares a statement. The server ends each reply with [`ends_a_reply`].
+    pub(super) fn find<'a>(&'a mut self, message: &'a [u8]) -> Option<&'a [u8]> {
+        let mut texts = message.get(5..)?.split(|byte| *byte == 0);
+        match (message.first()?, texts.next(), texts.next()) {
+            (0, ..) => Some(b""),
+            (b'P', Some(name @ [_, ..]), Some(sql)) if sql.starts_with(b"/* lockruntime ") => {
+                self.0.insert(name.to_vec(), sql.to_vec());
+                Some(b"PREPARE")
+            }
+            (b'B', _, Some(name)) => self.0.get(name).map(Vec::as_slice),
+            (b'P' | b'Q', ..) => message.get(5..),
+            _ => None,
+        }
     }
 }
 

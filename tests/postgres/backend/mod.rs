@@ -10,6 +10,7 @@ mod logins;
 mod marks;
 mod operating;
 mod outages;
+mod prepared;
 mod proxies;
 mod repair;
 mod settings;

@@ -14,7 +14,7 @@ const FUNCTIONS: &str = "SELECT proname || ' ' || md5(prosrc) FROM pg_proc
 async fn the_advised_repair_restores_every_function_to_its_latest_version() {
     let (url, mut owner) = database("repaired");
     let latest = owner.run(FUNCTIONS);
-    owner.run(&MIGRATIONS[1].sql.replace("'held'", "'modified'"));
+    owner.run(&MIGRATIONS[4].sql.replace("'held'", "'modified'"));
     let locks = manager(&url);
     let error = locks.lock("key").try_acquire().await.unwrap_err();
     let message = format!("{error:#}");

@@ -109,12 +109,12 @@ async fn behind_a_backup_the_migration_gives_up_and_calls_go_on() {
     let (_, mut backup) = before_the_migration("backed_up");
     let owner = owners_url("backed_up");
     backup.run(BACKUP);
-    let blocked = tests::timing::soon("it gives up", migrate(&owner));
+    let blocked = tests::timing::soon("it gives up", Box::pin(migrate(&owner)));
     let error = beside_old_calls("backed_up", blocked).await.unwrap_err();
     assert!(error.to_string().contains("pg_dump"), "{error}");
     backup.run("COMMIT");
     assert_eq!(
-        beside_old_calls("backed_up", migrate(&owner))
+        beside_old_calls("backed_up", Box::pin(migrate(&owner)))
             .await
             .unwrap(),
         1

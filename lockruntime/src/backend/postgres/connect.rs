@@ -310,11 +310,20 @@ impl Connector {
         })
     }
 
-    /// What the server calls itself. Empty if the role may not ask.
+    /// What the server calls itself. Empty if the role may not ask. The same statement finds out
+    /// whether a pooler is in between.
     async fn product(&self, connection: &mut Connection) -> Result<String, BackendError> {
-        match (connection.row("SELECT version()", &[], self.timeout)).await {
+        let sql = "SELECT version(), pg_backend_pid()";
+        match connection.row(sql, &[], self.timeout).await {
             Err(error) if !error.kind().is_transient() => Ok(String::new()),
-            row => row?.get("version"),
+            Err(error) => Err(error),
+            Ok(row) => {
+                // A lookalike may return another type.
+                if let Ok(id) = row.get("pg_backend_pid") {
+                    connection.compare_process(id);
+                }
+                row.get("version")
+            }
         }
     }
 

@@ -2,6 +2,7 @@
 
 use std::future::poll_fn;
 use std::pin::pin;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
@@ -12,6 +13,8 @@ use tokio_postgres::types::{ToSql, Type};
 use tokio_postgres::{AsyncMessage, Client, Notification};
 
 use super::failure::{Failure, Peer};
+use super::login_id;
+use super::prepared::Prepared;
 use super::value::{Row, Value, odd};
 use crate::error::{BackendError, BackendErrorKind};
 use crate::os::clock;
@@ -29,6 +32,8 @@ pub(super) struct Connection {
     /// Before the driver, which only says goodbye to the server when the client is gone.
     client: Client,
     driver: Driver,
+    /// `None` unless the connection is known to have no pooler.
+    prepared: Option<Prepared>,
     pub(super) peer: Peer,
     /// The user that the application's credentials named for it.
     pub(super) user: Option<String>,
@@ -99,6 +104,7 @@ impl Connection {
         Self {
             client,
             driver,
+            prepared: None,
             peer,
             user: None,
         }
@@ -114,14 +120,30 @@ impl Connection {
         drive(&mut self.driver, &self.peer, until).await
     }
 
-    /// Runs one statement in one round trip, without a name (invariant 6). Returns after its commit.
+    /// Allows prepared statements if the login has named this server process. A pooler makes up an
+    /// id, because it has no process for the client yet.
+    pub(super) fn compare_process(&mut self, id: i32) {
+        self.prepared = (login_id::read(&self.client) == Some(id)).then(Prepared::default);
+    }
+
+    /// Runs one statement in one round trip, and returns after its commit. With `names_work`, the
+    /// statement is worth preparing.
     pub(super) async fn send(
         &mut self,
         sql: &str,
         arguments: &[(&(dyn ToSql + Sync), Type)],
+        names_work: Option<&AtomicBool>,
     ) -> Result<Vec<Row>, Failure> {
         self.driver.is_unconfirmed = false;
-        let request = self.client.query_typed(sql, arguments);
+        let request = async {
+            match (&mut self.prepared, names_work) {
+                (Some(prepared), Some(names_work)) if names_work.load(Ordering::Relaxed) => {
+                    // Boxed, because most statements would carry its size for nothing.
+                    Box::pin(prepared.query(&self.client, sql, arguments, names_work)).await
+                }
+                _ => self.client.query_typed(sql, arguments).await,
+            }
+        };
         match drive(&mut self.driver, &self.peer, request).await? {
             Ok(_) if self.driver.is_unconfirmed => Err(Failure {
                 error: self.peer.error(
@@ -140,7 +162,7 @@ impl Connection {
         let arguments: Vec<_> = (values.iter())
             .map(|value| (value as &(dyn ToSql + Sync), value.types().0))
             .collect();
-        self.send(sql, &arguments).await
+        self.send(sql, &arguments, None).await
     }
 
     /// Runs a statement that returns one row.

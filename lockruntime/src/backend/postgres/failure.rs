@@ -126,6 +126,12 @@ fn of(refusal: &DbError) -> ServerError<'_> {
     }
 }
 
+/// Whether the server has refused to run a statement under its name. With 0A000, the schema has
+/// changed the type of its rows.
+pub(super) fn is_rejected_name(refusal: &DbError) -> bool {
+    of(refusal).is_about_prepared_statement() || refusal.code().code() == "0A000"
+}
+
 /// Whether the server or a pooler has refused the user, the password, or a connection with or without TLS.
 pub(super) fn is_refused_login(refusal: &DbError) -> bool {
     of(refusal).is_refused_login()

@@ -31,8 +31,9 @@
 //!    finds the handoff.
 //! 5. **No deadlocks.** A batch takes its mutexes in the order of the keys' hashes, and waits for
 //!    them only until its requests are late.
-//! 6. **No state in a session**, except the listener's. So a pooler may give each statement to
-//!    another server process.
+//! 6. **No request depends on the state of a session.** So a pooler may give each statement to
+//!    another server process. Statements are only prepared if the login's process id proves that
+//!    there is no pooler.
 //! 7. **A fixed number of connections.** One of them only serves renewals and heartbeats, unless it
 //!    is the last. A silent connection is only replaced when the server is no longer running its
 //!    last statement, so a server whose commits hang doesn't fill up with them. Another connection
@@ -60,9 +61,11 @@ mod inspect;
 mod interrupted;
 mod listener;
 mod login;
+mod login_id;
 mod migrate;
 mod parameters;
 mod pool;
+mod prepared;
 mod queue;
 mod replace;
 mod requests;

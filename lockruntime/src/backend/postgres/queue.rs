@@ -1,4 +1,9 @@
 //! The requests that wait for a connection, and which of them share a statement.
+//!
+//! A statement costs the server far more than one more request in it. So while acquire requests
+//! are under way, a further statement of them only starts when as many are waiting, and the same
+//! goes for releases. A statement only counts for its first [`GATHERING`], so one that is stuck
+//! holds up no others.
 
 use std::collections::{HashSet, VecDeque};
 use std::sync::Arc;
@@ -15,6 +20,8 @@ use crate::os::clock::Moment;
 const MOST_REQUESTS: usize = 64;
 /// A batch is closed at this size, so that large results delay few other requests.
 const MOST_BYTES: usize = 256 * 1_024;
+/// For how long a statement makes later requests gather. A timer can add a millisecond.
+const GATHERING: Duration = Duration::from_millis(3);
 
 /// What a request calls. The first four are the functions for batches.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -86,6 +93,16 @@ pub(super) struct Queue {
     lines: [VecDeque<Job>; 6],
     /// The keys of the ordered requests that connections have taken.
     busy: HashSet<Id>,
+    /// The batches of those requests.
+    under_way: Vec<UnderWay>,
+}
+
+struct UnderWay {
+    kind: Kind,
+    /// Tells the batches apart, because a key is only in one.
+    first: Id,
+    requests: usize,
+    counts_until: Moment,
 }
 
 impl Queue {
@@ -99,8 +116,29 @@ impl Queue {
         self.lines.iter().all(VecDeque::is_empty)
     }
 
+    /// When requests that are gathering may have to be sent, although nothing else has happened.
+    pub(super) fn gathers_until(&self, now: Moment) -> Option<Moment> {
+        let has_followers = |batch: &&UnderWay| {
+            let line = self.lines.get(batch.kind.line());
+            batch.counts_until > now && line.is_some_and(|line| !line.is_empty())
+        };
+        let batches = self.under_way.iter().filter(has_followers);
+        batches.map(|batch| batch.counts_until).min()
+    }
+
+    /// How many requests a statement of this kind needs in order to start.
+    fn smallest_batch(&self, kind: Kind, now: Moment) -> usize {
+        let counts = |batch: &&UnderWay| batch.kind == kind && batch.counts_until > now;
+        let requests = self
+            .under_way
+            .iter()
+            .filter(counts)
+            .map(|batch| batch.requests);
+        requests.sum::<usize>().clamp(1, MOST_REQUESTS)
+    }
+
     /// The next batch, sorted by id (invariant 5). It is empty if nothing can be sent. Call [`done`](Self::done) after it.
-    pub(super) fn take(&mut self, is_reserved: bool) -> Vec<Job> {
+    pub(super) fn take(&mut self, is_reserved: bool, now: Moment) -> Vec<Job> {
         let busy = &self.busy;
         let is_allowed =
             |job: &Job| !is_reserved || job.kind.is_upkeep() || job.kind == Kind::Probe;
@@ -110,7 +148,12 @@ impl Queue {
         };
         let lines = self.lines.iter();
         let heads = lines.filter(|line| line.front().is_some_and(is_allowed));
-        let firsts = heads.filter_map(|line| line.iter().find(|job| is_due(job)));
+        let firsts = heads.filter_map(|line| {
+            let mut due = line.iter().filter(|job| is_due(job));
+            let first = due.next()?;
+            let others = self.smallest_batch(first.kind, now) - 1;
+            (due.take(others).count() == others).then_some(first)
+        });
         // A probe goes last, so that it takes no connection from a request.
         let first =
             firsts.min_by_key(|job| (job.kind == Kind::Probe, !job.kind.is_upkeep(), job.queued));
@@ -138,15 +181,25 @@ impl Queue {
             }
         }
         batch.sort_by_key(|job| job.id);
-        let ordered = batch.iter().filter(|job| job.kind.is_ordered());
-        self.busy.extend(ordered.map(|job| job.id));
+        if let Some(first) = batch.first().filter(|job| job.kind.is_ordered()) {
+            self.busy.extend(batch.iter().map(|job| job.id));
+            self.under_way.push(UnderWay {
+                kind: first.kind,
+                first: first.id,
+                requests: batch.len(),
+                counts_until: now + GATHERING,
+            });
+        }
         batch
     }
 
     /// The batch has its reply, or it is late.
     pub(super) fn done(&mut self, batch: &[Job]) {
-        for job in batch.iter().filter(|job| job.kind.is_ordered()) {
-            self.busy.remove(&job.id);
+        if let Some(first) = batch.first().filter(|job| job.kind.is_ordered()) {
+            self.under_way.retain(|other| other.first != first.id);
+            for job in batch {
+                self.busy.remove(&job.id);
+            }
         }
     }
 }
@@ -155,11 +208,18 @@ impl Queue {
 mod tests {
     use super::*;
 
+    const NOW: Moment = Moment::ZERO;
+
     type Reply = oneshot::Receiver<Result<Vec<Row>, Failure>>;
 
     /// Queues requests for these keys, one after the other.
     fn queue(requests: &[(Kind, u8)]) -> (Queue, Vec<Reply>) {
         let mut queue = Queue::default();
+        let replies = push(&mut queue, requests);
+        (queue, replies)
+    }
+
+    fn push(queue: &mut Queue, requests: &[(Kind, u8)]) -> Vec<Reply> {
         let push = |(&(kind, key), place)| {
             let (reply, receiver) = oneshot::channel();
             queue.push(Job {
@@ -174,8 +234,7 @@ mod tests {
             });
             receiver
         };
-        let replies = requests.iter().zip(0..).map(push).collect();
-        (queue, replies)
+        requests.iter().zip(0..).map(push).collect()
     }
 
     fn places(batch: &[Job]) -> Vec<u64> {
@@ -193,37 +252,70 @@ mod tests {
             (release, 3),
         ];
         let (mut queue, _replies) = queue(&requests);
-        let first = queue.take(false);
+        let first = queue.take(false, NOW);
         assert_eq!(places(&first), [2, 0, 3]);
-        assert_eq!(places(&queue.take(false)), [4]);
-        assert!(queue.take(false).is_empty());
+        assert_eq!(places(&queue.take(false, NOW)), [4]);
+        assert!(queue.take(false, NOW + GATHERING).is_empty());
         queue.done(&first);
-        assert_eq!(places(&queue.take(false)), [1]);
+        assert_eq!(places(&queue.take(false, NOW)), [1]);
+    }
+
+    #[test]
+    fn a_further_statement_waits_for_as_many_requests_as_are_under_way() {
+        let (mut queue, _first) = queue(&[(Kind::Acquire, 1), (Kind::Acquire, 2)]);
+        let first = queue.take(false, NOW);
+        let _third = push(&mut queue, &[(Kind::Acquire, 3)]);
+        assert!(queue.take(false, NOW).is_empty());
+        let _fourth = push(&mut queue, &[(Kind::Acquire, 4)]);
+        let second = queue.take(false, NOW);
+        assert_eq!(second.len(), 2);
+
+        let _fifth = push(&mut queue, &[(Kind::Acquire, 5)]);
+        queue.done(&first);
+        assert!(queue.take(false, NOW).is_empty());
+        queue.done(&second);
+        assert_eq!(queue.take(false, NOW).len(), 1);
+    }
+
+    #[test]
+    fn a_stuck_statement_only_delays_its_own_kind_and_only_for_a_moment() {
+        let stuck = [Kind::Acquire, Kind::Renew, Kind::Heartbeat];
+        let (mut queue, _stuck) = queue(&stuck.map(|kind| [(kind, 1), (kind, 2)]).concat());
+        while !queue.take(false, NOW).is_empty() {}
+        assert_eq!(queue.gathers_until(NOW), None);
+        let _later = push(&mut queue, &stuck.map(|kind| (kind, 3)));
+        let _release = push(&mut queue, &[(Kind::Release, 4)]);
+        for kind in [Kind::Renew, Kind::Heartbeat, Kind::Release] {
+            assert_eq!(queue.take(false, NOW)[0].kind, kind);
+        }
+        assert!(queue.take(false, NOW).is_empty());
+        let until = queue.gathers_until(NOW).unwrap();
+        assert_eq!(queue.take(false, until).len(), 1);
     }
 
     #[test]
     fn renewals_go_first_and_only_upkeep_takes_the_reserved_connection() {
         let (mut queue, _replies) = queue(&[(Kind::Acquire, 1), (Kind::Renew, 1)]);
-        assert_eq!(places(&queue.take(false)), [1]);
-        assert!(queue.take(true).is_empty());
-        assert_eq!(places(&queue.take(false)), [0]);
+        assert_eq!(places(&queue.take(false, NOW)), [1]);
+        assert!(queue.take(true, NOW).is_empty());
+        assert_eq!(places(&queue.take(false, NOW)), [0]);
     }
 
     #[test]
     fn a_probe_only_takes_a_connection_that_has_nothing_else_to_do() {
         let requests = [(Kind::Probe, 0), (Kind::Probe, 0), (Kind::Acquire, 1)];
         let (mut queue, _replies) = queue(&requests);
-        assert_eq!(places(&queue.take(true)), [0]);
-        assert_eq!(places(&queue.take(false)), [2]);
-        assert_eq!(places(&queue.take(false)), [1]);
+        assert_eq!(places(&queue.take(true, NOW)), [0]);
+        assert_eq!(places(&queue.take(false, NOW)), [2]);
+        assert_eq!(places(&queue.take(false, NOW)), [1]);
     }
 
     #[test]
     fn a_batch_is_limited_and_a_dropped_request_is_never_sent() {
         let (mut queue, mut replies) = queue(&[(Kind::Renew, 1); 66]);
         drop(replies.remove(0));
-        assert_eq!(places(&queue.take(true)), Vec::from_iter(1..=64));
-        assert_eq!(places(&queue.take(true)), [65]);
+        assert_eq!(places(&queue.take(true, NOW)), Vec::from_iter(1..=64));
+        assert_eq!(places(&queue.take(true, NOW)), [65]);
         assert!(queue.is_empty());
     }
 }

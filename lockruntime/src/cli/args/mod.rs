@@ -215,7 +215,7 @@ Examples:
     psql -v ON_ERROR_STOP=1 -1 -c \"SET LOCAL lock_timeout = '200ms'\" -f - \"$DATABASE_URL\"
   lockctl schema 1 > migrations/0007_lockruntime_1.sql
   lockctl schema --within > migrations/0007_lockruntime.sql
-  for n in 2 3 4; do lockctl schema $n; done |
+  for n in 2 3 4 5; do lockctl schema $n; done |
     psql -v ON_ERROR_STOP=1 -1 -c \"SET LOCAL lock_timeout = '200ms'\" -f - \"$DATABASE_URL\"")]
     Schema {
         /// Print only the migration with this number

@@ -9,6 +9,7 @@ mod silence;
 mod stuck;
 
 use std::sync::Mutex;
+use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use futures_util::future::join_all;
@@ -49,6 +50,8 @@ pub(super) struct Pool {
     queue: Mutex<Queue>,
     /// Wakes the idle connections.
     work: Notify,
+    /// The server has never rejected the name of a prepared statement.
+    names_work: AtomicBool,
     state: watch::Sender<State>,
     clock: Mutex<ServerClock>,
     /// Held while a spare connection is being opened.
@@ -80,6 +83,7 @@ impl Pool {
             min_wait,
             queue: Mutex::default(),
             work: Notify::new(),
+            names_work: AtomicBool::new(true),
             state: watch::Sender::default(),
             clock: Mutex::default(),
             spare: tokio::sync::Mutex::default(),

@@ -68,12 +68,18 @@ impl<'a> Session<'a> {
                 continue;
             }
             let is_reserved = place == pool.size && pool.state.borrow().open > 1;
-            let batch = lock(&pool.queue).take(is_reserved);
+            let now = clock::now();
+            let (batch, gathers_until) = {
+                let mut queue = lock(&pool.queue);
+                (queue.take(is_reserved, now), queue.gathers_until(now))
+            };
             let works = if !batch.is_empty() {
                 self.execute(batch).await
             } else {
-                match self.connection.idle(clock::within(IDLE_CHECKS, work)).await {
+                let pause = gathers_until.map_or(IDLE_CHECKS, |until| until.since(now));
+                match self.connection.idle(clock::within(pause, work)).await {
                     Ok(Some(())) => true,
+                    Ok(None) if gathers_until.is_some() => true,
                     Ok(None) => self.check().await,
                     Err(_) => false,
                 }
@@ -218,7 +224,9 @@ impl<'a> Session<'a> {
             sql.extend([", $", itoa::Buffer::new().format(arguments.len())]);
         }
         sql.push(')');
-        self.connection.send(&sql, &arguments).await
+        // The statement that checks the rights only runs once.
+        let names_work = rights.is_empty().then_some(&self.pool.names_work);
+        self.connection.send(&sql, &arguments, names_work).await
     }
 
     fn deliver(&mut self, kind: Kind, batch: Vec<Job>, mut rows: Vec<Row>, sent: Moment) {
