@@ -842,6 +842,9 @@ BEGIN
         patience, ids, tickets, withdraws, alone, keeps, endings, results, result_keeps, NULL, NULL);
 END $$;
 
+-- They run with the caller's rights. Default privileges could have taken this right away, and each role would then need a new GRANT.
+GRANT EXECUTE ON FUNCTION lockruntime.take_number, lockruntime.acquire_batch, lockruntime.release_batch TO PUBLIC;
+
 -- ---- operators and upkeep
 
 -- Deletes the result, and the marks of interrupted attempts. `remaining`: for how long the result would have been kept.

@@ -42,7 +42,7 @@ fn old_permit(sql: &mut Sql, ticket: u32) -> String {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn a_crowd_has_exactly_its_permits() {
-    let (url, mut sql) = database("crowd");
+    let (url, mut sql) = database("crowd_exact");
     let locks = manager(&url);
     let mut held = take_rest(&locks).await;
     assert_eq!(held.len(), 40);
