@@ -111,6 +111,19 @@ fn stored_results_and_responses_are_replayed() {
 }
 
 #[test]
+fn the_cookies_of_a_stored_response_are_not_replayed() {
+    let recording = Recording::in_redis("c880005");
+    let mut today = Peer::today(&recording.storage);
+    let mut stored = recording.answers;
+    stored.retain(|_, first| first.to_string().contains("set-cookie"));
+    assert!(!stored.is_empty());
+    for command in stored.keys() {
+        let replay = today.ask(command).to_string();
+        assert!(!replay.contains("set-cookie"), "{command}: {replay}");
+    }
+}
+
+#[test]
 fn a_stored_response_is_tied_to_its_prefix_if_it_has_the_hash_of_its_path() {
     for (release, status) in [("9be78c1", 201), ("c880005", 422)] {
         let recording = Recording::in_redis(release);

@@ -1,4 +1,4 @@
-//! Every caller of a key gets the result of `once`, so only the first response has its cookies.
+//! Every caller of a key gets the result of `once` or of the layer, so only the first response has its cookies.
 
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
@@ -9,6 +9,9 @@ use actix_web::{HttpResponse, Responder};
 use axum::response::IntoResponse;
 use lockruntime::{LockError, LockManager, OnInterrupted, distributed_lock};
 use serde_json::{Value, json};
+use tests::RedisServer;
+
+use crate::idempotency_site::{FRAMEWORKS, Reply, Settings, Site};
 
 #[distributed_lock(key = "cookie", once = "1h", on_interrupted = "run")]
 async fn bare() -> impl IntoResponse {
@@ -97,5 +100,29 @@ async fn only_the_first_response_of_actix_web_has_its_cookie() {
         let response = locks.scope(pay()).await.respond_to(&request);
         assert_eq!(response.status(), 200);
         assert_eq!(response.headers().contains_key("set-cookie"), is_first);
+    }
+}
+
+#[tokio::test]
+async fn the_layer_neither_stores_nor_replays_a_cookie() {
+    for framework in FRAMEWORKS {
+        let server = RedisServer::start();
+        let handler = async |_| {
+            let reply = Reply::whole(200, "paid").with("x-kept", "1");
+            reply.with("set-cookie", "session=ana")
+        };
+        let site = Site::start(framework, server.manager(), Settings::default(), handler).await;
+        let first = site.post("/", "k", &[], "").await;
+        assert_eq!(first.header("set-cookie"), Some("session=ana"));
+        let replay = site.post_when_free("/", "k").await;
+        replay.assert_replay(200, "paid");
+        assert_eq!(replay.header("set-cookie"), None);
+
+        let raw = server.raw();
+        let stored: String = raw.run(&["GET", &raw.keys("*:d")[0]]);
+        assert!(
+            stored.contains("x-kept") && !stored.contains("session"),
+            "{stored}"
+        );
     }
 }

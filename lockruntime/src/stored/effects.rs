@@ -1,13 +1,18 @@
 //! Counts the effects of one attempt, and remembers those of the attempts inside it.
 
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering::SeqCst};
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, OnceLock};
 
+use super::marking::{Handler, OwnEffects, Unstored};
 use super::{AttemptEnd, OnceCall};
 use crate::os::mutex::lock;
 
-/// The bit that says that the function has finished. The other bits count its effects.
+/// The bit that says that the function has finished.
 const CLOSED: u64 = 1 << 63;
+/// The bit that says that it has started an effect, even if it has taken that back.
+const STARTED: u64 = 1 << 62;
+/// The other bits count its effects.
+const COUNT: u64 = STARTED - 1;
 
 /// The effects that a function has started and not taken back.
 #[derive(Debug, Default)]
@@ -25,15 +30,14 @@ pub(crate) struct Effects {
 /// What a middleware knows of its handler's work, including that of the functions inside it.
 #[derive(Debug, Default)]
 pub(crate) struct HandlerWork {
-    has_started_effect: AtomicBool,
     effects: AtomicU32,
     has_stopped_half_way: AtomicBool,
+    response: OnceLock<Unstored>,
 }
 
 impl HandlerWork {
     pub(crate) fn note_effect(&self) {
         self.effects.fetch_add(1, SeqCst);
-        self.has_started_effect.store(true, SeqCst);
     }
 
     pub(crate) fn note_taken_back(&self) {
@@ -46,31 +50,42 @@ impl HandlerWork {
     }
 
     #[cfg(any(feature = "actix", feature = "axum"))]
-    pub(crate) fn has_taken_all_back(&self) -> bool {
-        self.has_started_effect.load(SeqCst) && self.effects.load(SeqCst) == 0
+    pub(crate) fn note_unstored(&self, response: Unstored) {
+        self.response.get_or_init(|| response);
     }
 
-    #[cfg(any(feature = "actix", feature = "axum"))]
-    pub(crate) fn has_stopped_half_way(&self) -> bool {
-        self.has_stopped_half_way.load(SeqCst)
+    /// `None` if no handler has returned.
+    pub(super) fn summarize(&self) -> Option<Handler> {
+        Some(Handler {
+            response: *self.response.get()?,
+            has_effect: self.effects.load(SeqCst) > 0,
+            has_stopped_half_way: self.has_stopped_half_way.load(SeqCst),
+        })
     }
 }
 
 impl Effects {
     /// Counts an effect. Returns `false` if the function has finished.
     pub(crate) fn try_start(&self) -> bool {
-        self.update_while_open(|count| count + 1)
+        self.update_while_open(|state| (state + 1) | STARTED)
     }
 
     /// Undoes one successful [`try_start`](Self::try_start), or returns `false` if the function
     /// has finished.
     pub(crate) fn take_back(&self) -> bool {
-        self.update_while_open(|count| count - 1)
+        self.update_while_open(|state| state - 1)
     }
 
-    /// Notes that the function has finished. Returns whether it has left any effects.
-    pub(crate) fn close(&self) -> bool {
-        self.state.fetch_or(CLOSED, SeqCst) & !CLOSED > 0
+    /// Notes that the function has finished.
+    pub(crate) fn close(&self) -> OwnEffects {
+        let state = self.state.fetch_or(CLOSED, SeqCst);
+        if state & COUNT > 0 {
+            OwnEffects::Left
+        } else if state & STARTED > 0 {
+            OwnEffects::AllTakenBack
+        } else {
+            OwnEffects::NeverStarted
+        }
     }
 
     /// Notes that an inner call has started an effect.
@@ -95,5 +110,5 @@ impl Effects {
 }
 
 fn is_unknown(call: &OnceCall) -> bool {
-    call.effects.state.load(SeqCst) & !CLOSED > 0 && call.end() != AttemptEnd::Succeeded
+    call.effects.state.load(SeqCst) & COUNT > 0 && call.end() != AttemptEnd::Succeeded
 }

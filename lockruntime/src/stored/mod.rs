@@ -10,6 +10,7 @@
 mod effects;
 mod function;
 mod mark;
+pub(crate) mod marking;
 
 use std::fmt;
 use std::ops::Range;
@@ -26,6 +27,7 @@ pub(crate) use function::Function;
 pub use mark::MarkLabel;
 use mark::Marks;
 pub(crate) use mark::Refusal;
+use marking::{Failure, Progress, Reason};
 
 /// The largest value that is stored, in bytes of JSON.
 pub(crate) const LARGEST_VALUE: usize = 256 * 1_024;
@@ -75,8 +77,8 @@ pub struct OnceCall {
     /// The call's first arrival number. 0 if it hasn't been in the queue.
     waited_as: AtomicU64,
     marks: Marks,
-    /// The function has begun, and hasn't returned an error.
-    open: AtomicBool,
+    /// Set when the function has returned an error.
+    failure: OnceLock<Failure>,
     /// A call inside the function was interrupted, so an error of the function may leave work half done.
     interrupted_inside: AtomicBool,
     pub(crate) effects: Effects,
@@ -131,7 +133,7 @@ impl OnceCall {
             fingerprint: OnceLock::new(),
             waited_as: AtomicU64::new(0),
             marks: Marks::default(),
-            open: AtomicBool::new(false),
+            failure: OnceLock::new(),
             interrupted_inside: AtomicBool::new(false),
             effects: Effects::default(),
             begun: OnceLock::new(),
@@ -167,7 +169,6 @@ impl OnceCall {
     /// The function begins. From now on, the attempt counts as interrupted until it has ended.
     pub(crate) fn begin(&self, now: Moment) {
         self.begun.get_or_init(|| now);
-        self.open.store(true, Ordering::SeqCst);
     }
 
     pub(crate) fn has_begun(&self) -> bool {
@@ -179,11 +180,17 @@ impl OnceCall {
         self.interrupted_inside.store(true, Ordering::SeqCst);
     }
 
-    /// The function has returned an error.
-    pub(crate) fn fail(&self) {
-        let interrupted =
-            self.interrupted_inside.load(Ordering::SeqCst) || self.effects.has_unknown_inner();
-        self.open.store(interrupted, Ordering::SeqCst);
+    /// The function has returned an error. Returns why that leaves a mark, if it does.
+    pub(crate) fn fail(&self) -> Option<Reason> {
+        self.failure.get_or_init(|| Failure {
+            on_interrupted: self.options.on_interrupted.unwrap_or(OnInterrupted::Run),
+            // This comes first, so that no effect can start while the others are read.
+            own_effects: self.effects.close(),
+            has_interrupted_inner: self.interrupted_inside.load(Ordering::SeqCst),
+            has_unknown_inner: self.effects.has_unknown_inner(),
+            handler: self.effects.handler.summarize(),
+        });
+        marking::decide(self.progress())
     }
 
     /// The function has succeeded. `json` is its value, if that can be written as JSON.
@@ -230,12 +237,20 @@ impl OnceCall {
 
     /// How the attempt has ended, if the function is over.
     pub(crate) fn end(&self) -> AttemptEnd {
+        match self.progress() {
+            Progress::Succeeded => AttemptEnd::Succeeded,
+            progress if marking::decide(progress).is_some() => AttemptEnd::Interrupted,
+            Progress::NotStarted | Progress::Unfinished | Progress::Failed(_) => AttemptEnd::Failed,
+        }
+    }
+
+    fn progress(&self) -> Progress {
         if self.result.get().is_some() {
-            AttemptEnd::Succeeded
-        } else if self.open.load(Ordering::SeqCst) {
-            AttemptEnd::Interrupted
+            Progress::Succeeded
+        } else if self.has_begun() {
+            (self.failure.get().copied()).map_or(Progress::Unfinished, Progress::Failed)
         } else {
-            AttemptEnd::Failed
+            Progress::NotStarted
         }
     }
 

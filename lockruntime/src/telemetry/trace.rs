@@ -179,7 +179,8 @@ pub(super) fn event(event: &Event<'_>) {
         } => log!(
             warn,
             lock,
-            "function with `once` failed after it had started an effect, so its outcome is unknown \
+            "function with `once` failed after it had started an effect, or a layer with `Refuse` \
+             didn't store its handler's response, so its outcome is unknown \
              and its key stays marked; see `lockctl ls --interrupted`"
         ),
         Event::Interrupted {

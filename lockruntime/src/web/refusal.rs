@@ -45,14 +45,26 @@ pub(super) struct Refusal {
     pub(super) status: u16,
     /// The end of the problem's `type`. Clients depend on it, so it must not change.
     name: &'static str,
+    step: Step,
     pub(super) title: &'static str,
     pub(super) detail: &'static str,
+}
+
+/// What has become of the step that needed the lock.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Step {
+    /// It didn't start, and the client is told to try again.
+    Deferred,
+    /// It didn't start, and a retry would fail too.
+    Refused,
+    Started,
 }
 
 impl Refusal {
     const NOT_RELEASED: Self = Self {
         status: 503,
         name: "lock-not-released",
+        step: Step::Started,
         title: "Not released",
         detail: "This step ran, perhaps only partly, but the lock service didn't confirm its \
                  end. Check what was done before you try again.",
@@ -61,6 +73,7 @@ impl Refusal {
     const MISCONFIGURED: Self = Self {
         status: 500,
         name: "lock-misconfigured",
+        step: Step::Refused,
         title: "Internal server error",
         detail: "The service is misconfigured, so this step didn't start.",
     };
@@ -83,6 +96,7 @@ impl Refusal {
         }
         Self {
             name: "lock-half-way",
+            step: Step::Started,
             title: "Stopped half-way",
             detail: "This request started, but then failed to acquire a lock that it needs. Check \
                      what was done before you try again.",
@@ -92,22 +106,12 @@ impl Refusal {
 
     /// Whether nothing has started, and the client is told to try again.
     pub(super) fn invites_a_retry(&self) -> bool {
-        matches!(
-            self.name,
-            "lock-busy" | "lock-wait-timed-out" | "lock-shutting-down" | "lock-unavailable"
-        )
+        self.step == Step::Deferred
     }
 
     /// Whether the step that needed the lock didn't start.
     fn precedes_a_start(&self) -> bool {
-        match self.name {
-            "lock-interrupted" | "lock-invalid-key" | "lock-other-request" | "lock-no-result" => {
-                true
-            }
-            // A wrong `extend` has this name too, and comes after the start.
-            "lock-misconfigured" => self.detail == Self::MISCONFIGURED.detail,
-            _ => self.invites_a_retry(),
-        }
+        self.step != Step::Started
     }
 
     /// The texts only speak of the step that needed the lock, because a handler may have done other work before it.
@@ -116,6 +120,7 @@ impl Refusal {
             LockError::Busy { .. } => Self {
                 status: 409,
                 name: "lock-busy",
+                step: Step::Deferred,
                 title: "Busy",
                 detail: "Another request is using this resource, so this step didn't start. Try \
                          again later.",
@@ -123,6 +128,7 @@ impl Refusal {
             LockError::WaitTimedOut { .. } => Self {
                 status: 503,
                 name: "lock-wait-timed-out",
+                step: Step::Deferred,
                 title: "Wait timed out",
                 detail: "This request timed out waiting for other requests, so this step didn't \
                          start. Try again later.",
@@ -130,6 +136,7 @@ impl Refusal {
             LockError::Lost { .. } => Self {
                 status: 503,
                 name: "lock-lost",
+                step: Step::Started,
                 title: "Lock lost",
                 detail: "This request lost its lock and was stopped before it finished. Check \
                          what was done before you try again.",
@@ -137,6 +144,7 @@ impl Refusal {
             LockError::HoldCapReached { .. } => Self {
                 status: 504,
                 name: "lock-hold-cap-reached",
+                step: Step::Started,
                 title: "Took too long",
                 detail: "This request took too long and was stopped before it finished. Check \
                          what was done before you try again.",
@@ -144,6 +152,7 @@ impl Refusal {
             LockError::ShuttingDown { .. } => Self {
                 status: 503,
                 name: "lock-shutting-down",
+                step: Step::Deferred,
                 title: "Shutting down",
                 detail: "The service is shutting down, so this step didn't start. Try again.",
             },
@@ -151,6 +160,7 @@ impl Refusal {
                 Self {
                     status: if error.is_retryable() { 503 } else { 500 },
                     name: "lock-rolled-back",
+                    step: Step::Started,
                     title: "Rolled back",
                     detail: "This step ran, but its database writes were rolled back. Check what \
                         else was done before you try again.",
@@ -170,6 +180,7 @@ impl Refusal {
             LockError::CommitUnknown { .. } => Self {
                 status: if error.is_retryable() { 503 } else { 500 },
                 name: "lock-commit-unknown",
+                step: Step::Started,
                 title: "Outcome unknown",
                 detail: "This step ran, but it is unknown whether its changes were saved. Check \
                          what was done before you try again.",
@@ -179,6 +190,7 @@ impl Refusal {
             | LockError::NotReplicated { .. } => Self {
                 status: 503,
                 name: "lock-unavailable",
+                step: Step::Deferred,
                 title: "Lock unavailable",
                 detail: "The lock service is unavailable, so this step didn't start. Try again \
                          later.",
@@ -186,6 +198,7 @@ impl Refusal {
             LockError::Interrupted { .. } => Self {
                 status: 409,
                 name: "lock-interrupted",
+                step: Step::Refused,
                 title: "Interrupted earlier",
                 detail: "An earlier attempt was interrupted, so this step didn't start again. An \
                          operator must check what that attempt did.",
@@ -193,12 +206,14 @@ impl Refusal {
             LockError::InvalidKey { misused: false, .. } => Self {
                 status: 422,
                 name: "lock-invalid-key",
+                step: Step::Refused,
                 title: "Invalid key",
                 detail: "A value in this request is empty or invalid, so this step didn't start.",
             },
             LockError::OtherRequest { interrupted, .. } => Self {
                 status: 422,
                 name: "lock-other-request",
+                step: Step::Refused,
                 title: "Another request",
                 detail: if *interrupted {
                     "This key was already used for a request with different content, so this step \
@@ -212,6 +227,7 @@ impl Refusal {
             LockError::NoResult { claimed: true, .. } => Self {
                 status: 500,
                 name: "lock-no-result",
+                step: Step::Refused,
                 title: "Begun earlier",
                 detail: "An earlier attempt's outcome is unknown, so this step didn't start \
                          again. An operator must check what that attempt did.",
@@ -219,11 +235,13 @@ impl Refusal {
             LockError::AlreadyDone { .. } | LockError::NoResult { .. } => Self {
                 status: 500,
                 name: "lock-no-result",
+                step: Step::Refused,
                 title: "Already done",
                 detail: "This step has already been completed, so it didn't start again, but its \
                          result is not available.",
             },
             LockError::InvalidLease { what: "extend", .. } => Self {
+                step: Step::Started,
                 detail: "The service is misconfigured, so this step stopped after it had started. \
                          Check what was done before you try again.",
                 ..Self::MISCONFIGURED

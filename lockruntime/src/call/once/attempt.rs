@@ -7,6 +7,9 @@ use crate::call::nesting;
 use crate::call::run_to_end::{self, RunningOnce};
 use crate::error::{LockError, LossReason};
 use crate::os::clock;
+#[cfg(feature = "transaction")]
+use crate::stored::marking::OwnEffects;
+use crate::stored::marking::Reason;
 use crate::stored::{AttemptEnd, OnceCall, Refusal};
 use crate::telemetry::{CutOff, Event};
 
@@ -85,25 +88,24 @@ impl Attempt {
         self.call.succeed(json);
     }
 
-    /// The function has returned an error. After an effect, that leaves the mark.
+    /// The function has returned an error. Reports the mark, if that leaves one.
     pub(crate) fn fail(mut self) {
-        let acquisition = self.acquisition.take();
-        if !self.call.effects.close() {
-            self.call.fail();
-            // An inner call that was interrupted keeps this attempt's mark too.
-            if self.call.end() == AttemptEnd::Interrupted
-                && let Some(acquisition) = acquisition.filter(|own| needs_mark_warning(own))
-            {
+        let reason = self.call.fail();
+        let Some(acquisition) = self.acquisition.take() else {
+            return;
+        };
+        match reason {
+            Some(Reason::Effect) if !acquisition.is_inherited() => {
+                acquisition.emit(&Event::Interrupted {
+                    lock: acquisition.subject(),
+                    dropped: false,
+                    failed_after_effect: true,
+                });
+            }
+            Some(Reason::InnerCall) if needs_mark_warning(&acquisition) => {
                 acquisition.log_cut_off(CutOff::LeftMark, &acquisition.spec);
             }
-            return;
-        }
-        if let Some(acquisition) = acquisition.filter(|own| !own.is_inherited()) {
-            acquisition.emit(&Event::Interrupted {
-                lock: acquisition.subject(),
-                dropped: false,
-                failed_after_effect: true,
-            });
+            Some(_) | None => {}
         }
     }
 
@@ -117,7 +119,7 @@ impl Attempt {
     /// `has_warning`: the log already says that its transaction has failed.
     #[cfg(feature = "transaction")]
     pub(crate) fn interrupt(mut self, has_warning: bool) {
-        let has_effects = self.call.effects.close();
+        let has_effects = self.call.effects.close() == OwnEffects::Left;
         self.report(false, has_effects, has_warning);
     }
 

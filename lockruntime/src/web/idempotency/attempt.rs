@@ -123,7 +123,7 @@ impl Attempt {
             {
                 answer(Answer::Handled(Ok(response)));
             }
-            entry.response = recording.read().await;
+            entry.response = recording.read().await.map(StoredResponse::without_cookies);
             responded.end();
             #[cfg(feature = "tracing")]
             if entry.response.is_none() {
@@ -278,7 +278,8 @@ impl Attempt {
             claimed: false,
         });
         let response = response.map_err(|error| CallSite::caller().report(error))?;
-        let replay = Replay::from(response).readable_for(&self.accepted);
+        // An earlier release may have stored cookies.
+        let replay = Replay::from(response.without_cookies()).readable_for(&self.accepted);
         Ok(replay.with_header(REPLAYED, "true"))
     }
 }

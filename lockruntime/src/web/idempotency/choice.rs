@@ -12,8 +12,8 @@ pub struct Unstated;
                repeat a handler's work, such as a payment",
     label = "this layer doesn't say what such a retry does",
     note = "if the handler must never run twice, add \
-            `.on_interrupted(lockruntime::OnInterrupted::Refuse)`: after an interruption or a 5xx, \
-            retries get a 409 until you resolve the key",
+            `.on_interrupted(lockruntime::OnInterrupted::Refuse)`: after an interruption or a \
+            response that isn't stored, retries get a 409 until you resolve the key",
     note = "if the handler is safe to repeat, because its writes use `within` or its charge has \
             its own `once`, add `.on_interrupted(lockruntime::OnInterrupted::Run)`"
 )]

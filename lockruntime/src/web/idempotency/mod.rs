@@ -64,9 +64,9 @@ const LARGEST_RESPONSE_LIMIT: usize = 4 * 1_024 * 1_024;
 /// answers duplicates first. Give both a clone of the same manager: with two managers for one
 /// backend, the inner layer always finds its key busy.
 ///
-/// **Responses are stored in clear text, with all their headers, including `Set-Cookie`.** Anyone
-/// who can read the backend can read them, and a replay sets the same cookies again. So add the
-/// layer that sets session cookies after this layer.
+/// **Responses are stored in clear text, with their headers**, so anyone who can read the backend
+/// can read them. Only `Set-Cookie` is neither stored nor replayed. If a retry needs its cookie,
+/// set that in a layer outside this one.
 ///
 /// # Methods by task
 ///
@@ -117,14 +117,20 @@ const LARGEST_RESPONSE_LIMIT: usize = 4 * 1_024 * 1_024;
 /// [`on_interrupted`](Self::on_interrupted).
 ///
 /// With [`OnInterrupted::Refuse`], the retry gets status 409 with the type `lock-interrupted` and
-/// without `Retry-After`, until the TTL expires or you run `lockctl resolve`. A 5xx, a 408 or an
-/// `Err` of inner middleware also leaves a mark, because the handler may have charged first. It
-/// leaves none in these cases:
+/// without `Retry-After`, until the TTL expires or you run `lockctl resolve`. **Every response that
+/// isn't stored leaves a mark too**, and so does an `Err` of inner middleware, because the handler
+/// may have charged first. So put rate limiters, login checks and redirects outside this layer.
+/// There are only these exceptions:
 ///
-/// * [`store_if`](Self::store_if) stores the response.
-/// * The handler has started effects, and has [taken them all back](crate::StartedEffect).
 /// * The response is that of a [`LockError`](crate::LockError) whose function didn't start, and
 ///   wasn't nested in another. The layer can't recognize one that you map to a status yourself.
+/// * The handler itself has started effects, and all effects were
+///   [taken back](crate::StartedEffect). Those of an inner function with `once` say nothing about
+///   the rest of the handler, so taking them back isn't enough.
+/// * No effect is left, and the layer would store the response by default, but your
+///   [`store_if`](Self::store_if) declines it.
+/// * No effect is left, and the status is one with which extractors reject a request's form: 405,
+///   406, 411, 413 to 415, 417 or 431.
 ///
 /// This layer's keys are hashes, so give a charge
 /// [its own key](crate::guide::idempotency#the-layer), by which you can look it up. Then choose
@@ -142,11 +148,12 @@ const LARGEST_RESPONSE_LIMIT: usize = 4 * 1_024 * 1_024;
 ///   `Option<ReqData<HeldLock>>` in actix-web. It is `None` for a request without a key.
 /// * From [`current`](crate::current), unless the handler has a lock of its own.
 ///
-/// # Responses that let the handler run again
+/// # Responses that aren't stored
 ///
 /// These responses ask the client to retry, so they aren't stored unless you set
-/// [`store_if`](Self::store_if). All others are, including 400, 403 and 404. With `Refuse`, a 5xx or
-/// a 408 usually [leaves a mark](Self#when-a-handler-is-interrupted) instead.
+/// [`store_if`](Self::store_if). All others are, including 400, 403 and 404. With `Run`, a retry
+/// then runs the handler again. With `Refuse`, most of them
+/// [leave a mark](Self#when-a-handler-is-interrupted).
 ///
 /// | The client should try | Response |
 /// |---|---|
@@ -398,7 +405,7 @@ impl<U, I> IdempotencyKeys<U, I> {
     }
 
     /// Chooses which responses are stored. `rule` gets the status, and whether the layer would
-    /// store the response [by default](Self#responses-that-let-the-handler-run-again). After a
+    /// store the response [by default](Self#responses-that-arent-stored). After a
     /// response that isn't stored, a retry runs the handler again, unless it is
     /// [refused](Self#when-a-handler-is-interrupted).
     ///

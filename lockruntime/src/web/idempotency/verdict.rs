@@ -1,5 +1,5 @@
-//! Decides what a handler's response means for its key: it is stored, a retry may run, or the
-//! outcome is unknown.
+//! Decides what a handler's response means for its key: whether it is stored, and if not, what
+//! [`marking`](crate::stored::marking) must know about it.
 //!
 //! The layer must recognize our own errors that precede a start. If it stored one, or left a mark
 //! for it, a lock that was busy once would fail every retry. The response alone doesn't tell: a
@@ -10,7 +10,7 @@ use std::cell::Cell;
 
 use super::Settings;
 use crate::call::nesting;
-use crate::options::OnInterrupted;
+use crate::stored::marking::Unstored;
 use crate::web::refusal::{Noted, REFUSED_WITH, Refusal, note};
 use crate::web::response::Recordable;
 
@@ -45,22 +45,16 @@ pub(super) async fn run_handler<R: Recordable, E>(
         }
         unstored => unstored,
     };
-    let has_failed = unstored.is_err() || matches!(status, Some(408 | 500..));
-    if has_failed && settings.on_interrupted == OnInterrupted::Refuse {
-        mark_unless_harmless(is_ours(noted.unstarted));
+    let kind = match &unstored {
+        _ if is_ours(noted.unstarted) => Unstored::NotStarted,
+        Ok(response) if !is_ours(noted.retry) && response.is_final() => Unstored::Declined,
+        Ok(response) => Unstored::Status(response.head().status),
+        Err(_) => Unstored::Error,
+    };
+    if let Some(lock) = nesting::current()
+        && let Some(call) = &lock.first().acquisition.spec.once
+    {
+        call.effects.handler.note_unstored(kind);
     }
     Err(unstored)
-}
-
-/// A handler that has failed may have charged first, so all of it counts as an effect.
-fn mark_unless_harmless(precedes_a_start: bool) {
-    let Some(call) = nesting::current().and_then(|lock| lock.first().acquisition.spec.once.clone())
-    else {
-        return;
-    };
-    let handler = &call.effects.handler;
-    let is_unstarted = precedes_a_start && !handler.has_stopped_half_way();
-    if !is_unstarted && !handler.has_taken_all_back() {
-        call.effects.try_start();
-    }
 }

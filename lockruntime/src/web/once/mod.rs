@@ -1,7 +1,7 @@
 //! What handlers return, as the value of a function with `once`.
 //!
 //! `Json<T>` is stored as its `T`, a status as its number, and a status with a value as a list of the two. A whole response is stored as
-//! [`IdempotencyKeys`](super::IdempotencyKeys) stores it, but without its cookies. A status that the layer wouldn't store
+//! [`IdempotencyKeys`](super::IdempotencyKeys) stores it, without its cookies. A status that the layer wouldn't store
 //! counts as an error, and so does [a refusal outside a `Result`](is_bare_error).
 
 #[cfg(feature = "actix")]

@@ -16,7 +16,7 @@ pub(in crate::web) struct StoredResponse {
 }
 
 impl StoredResponse {
-    /// A cookie is for one client, while every caller of a key gets the result of `once`.
+    /// A cookie is for one client, while every retry and every reader of the backend gets this.
     pub(in crate::web) fn without_cookies(mut self) -> Self {
         self.headers.remove("set-cookie");
         self.trailers.remove("set-cookie");
