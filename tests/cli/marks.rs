@@ -12,7 +12,8 @@ use crate::recording::record;
 use crate::{interrupt, interrupt_with_ttl, on_each_backend};
 
 fn list_first(url: &str) -> Value {
-    lockctl(url, &["ls", "--interrupted", "--json"]).json()["keys"][0].take()
+    let list = lockctl(url, &["ls", "--interrupted", "--json"]).json();
+    list.pointer("/keys/0").unwrap().clone()
 }
 
 #[tokio::test]
