@@ -607,10 +607,10 @@ async fn a_copied_mark_keeps_its_request_its_start_and_forever() {
 
         let output = copy(url, &bare(&server), &["--write"]);
         assert_eq!(output.code, SUCCESS, "{url}: {output:?}");
-        let copied = entry(&target).await;
+        let copied = entry(target).await;
         assert!(copied.started.is_some() && copied.started == original.started);
         assert!(is_about(Some(copied.remaining), DAY * 36_525), "{copied:?}");
-        let other = pay(&target, "5000").await;
+        let other = pay(target, "5000").await;
         assert!(matches!(other, Err(LockError::OtherRequest { .. })));
     })
     .await;

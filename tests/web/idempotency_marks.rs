@@ -12,13 +12,8 @@ use crate::idempotency_site::{Answer, FRAMEWORKS, Reply, Seen, Settings, Site};
 const TIMES_OUT: &str = "bank: silent";
 
 async fn resolve_as_done(server: &RedisServer, locks: &LockManager) {
-    let key = locks
-        .list_interrupted("*")
-        .await
-        .unwrap()
-        .keys
-        .remove(0)
-        .key;
+    let list = locks.list_interrupted("*").await;
+    let key = list.expect("a reply").keys.remove(0).key;
     assert_eq!(lockctl(&server.url(), &["resolve", &key, "--done"]).code, 0);
 }
 

@@ -154,6 +154,13 @@ BEGIN
     SELECT count(*) INTO rank FROM (SELECT FROM lockruntime.waiters WHERE id = k AND number < num LIMIT 1000) ahead;
 END $$;
 
+-- Takes the mutexes of a whole batch, in order, and then reads the clock. At the first mutex that is taken, it stops and returns NULL.
+CREATE OR REPLACE FUNCTION lockruntime.open_keys(ids bytea[]) RETURNS bigint LANGUAGE plpgsql AS $$
+BEGIN
+    IF EXISTS (SELECT FROM unnest(ids) k WHERE NOT pg_try_advisory_xact_lock(1819239275, lockruntime.mutex(k))) THEN RETURN NULL; END IF;
+    RETURN lockruntime.clock();
+END $$;
+
 --   outcome   'held', 'queued', 'busy', 'differs', 'done', or 'late' if the time `latest` is over
 --   num       the fencing token, the arrival number, the holders' sharing, or the result's size
 --   rank      how many tickets are ahead; with 'busy', how many wait, if those are too many
@@ -171,12 +178,45 @@ DECLARE
     k bytea;
     t text;
     c record;
+    opened bigint;
+    free integer[];
+    granted bytea[];
+    tokens bigint[];
     ignored text;
 BEGIN
+    -- From this size on, one statement for all free keys costs less than the loop.
+    IF cardinality(ids) >= (CASE WHEN onces[1] THEN 4 ELSE 8 END) AND ids[1] <> ids[cardinality(ids)] THEN opened := lockruntime.open_keys(ids); END IF;
+    IF opened IS NOT NULL THEN
+        -- These subqueries have a LIMIT, so that the planner can't make them joins that read a whole table.
+        free := ARRAY(
+            SELECT i FROM generate_series(1, cardinality(ids)) i
+            WHERE CASE WHEN opened > latest[i] OR ids[i] = ids[i - 1] OR ids[i] = ids[i + 1] THEN false
+                       WHEN onces[i] AND (SELECT true FROM lockruntime.results WHERE id = ids[i] LIMIT 1) THEN false
+                       WHEN mark_for[i] IS NOT NULL AND (SELECT true FROM lockruntime.marks WHERE id = ids[i] LIMIT 1) THEN false
+                       WHEN (SELECT true FROM lockruntime.holders WHERE id = ids[i] LIMIT 1) THEN false
+                       ELSE (SELECT true FROM lockruntime.waiters WHERE id = ids[i] LIMIT 1) IS NULL END);
+    END IF;
+    IF cardinality(free) > 0 THEN
+        -- One statement grants all free keys, as the loop below would.
+        WITH marked AS (
+            INSERT INTO lockruntime.marks (expires, ended, id, ticket, header, started)
+            SELECT opened + mark_for[i], false, ids[i], tickets[i], headers[i], starts[i] FROM unnest(free) i WHERE mark_for[i] IS NOT NULL),
+        numbered AS (
+            INSERT INTO lockruntime.locks AS l (last, expires, id, key) SELECT opened, opened + 7200000000, ids[i], keys[i] FROM unnest(free) i
+            ON CONFLICT (id) DO UPDATE
+            SET last = greatest(l.last + 1, opened), expires = CASE WHEN l.expires < opened + 3600000000 THEN excluded.expires ELSE l.expires END
+            RETURNING last, array_position(ids, id) AS i),
+        held AS (
+            INSERT INTO lockruntime.holders (token, until, lease, sharing, id, ticket, caller)
+            SELECT last, opened + leases[i], leases[i], sharings[i], ids[i], tickets[i], callers[i] FROM numbered RETURNING id, token)
+        SELECT array_agg(id), array_agg(token) INTO granted, tokens FROM held;
+    END IF;
     FOR i IN 1..cardinality(ids) LOOP
         k := ids[i]; t := tickets[i];
-        now := lockruntime.open_key(k, give_up);
-        outcome := NULL; num := NULL; rank := NULL; remaining := NULL; interrupted := false; stored := NULL; found_header := NULL;
+        outcome := NULL; rank := NULL; remaining := NULL; interrupted := false; stored := NULL; found_header := NULL;
+        num := tokens[array_position(granted, k)];
+        IF num IS NOT NULL THEN now := opened; outcome := 'held'; durable := true; RETURN NEXT; CONTINUE; END IF;
+        now := CASE WHEN opened IS NULL THEN lockruntime.open_key(k, give_up) ELSE lockruntime.clock() END;
         IF now IS NULL OR now > latest[i] THEN
             outcome := 'late';
         ELSIF onces[i] THEN
@@ -239,12 +279,32 @@ DECLARE
     held boolean;
     withdrawn boolean;
     a record;
+    opened bigint;
+    freed bytea[];
     ignored text;
 BEGIN
+    IF cardinality(ids) >= (CASE WHEN results[1] IS NULL THEN 8 ELSE 4 END) AND ids[1] <> ids[cardinality(ids)] THEN opened := lockruntime.open_keys(ids); END IF;
+    IF opened IS NOT NULL THEN
+        -- One statement frees all keys that their ticket holds alone and that nobody waits for, and stores their first results.
+        WITH simple AS MATERIALIZED (
+            SELECT i FROM generate_series(1, cardinality(ids)) i
+            WHERE keeps[i] IS NULL AND ids[i] IS DISTINCT FROM ids[i - 1] AND ids[i] IS DISTINCT FROM ids[i + 1]
+                AND CASE WHEN results[i] IS NULL THEN endings[i] IS NULL
+                         ELSE endings[i] = 'succeeded' AND (SELECT true FROM lockruntime.results WHERE id = ids[i] LIMIT 1) IS NULL END
+                AND (SELECT until > opened AND sharing IN (0, -1) FROM lockruntime.holders WHERE id = ids[i] AND ticket = tickets[i])
+                AND (SELECT true FROM lockruntime.waiters WHERE id = ids[i] LIMIT 1) IS NULL),
+        kept AS (
+            INSERT INTO lockruntime.results (until, expires, id, result)
+            SELECT opened + result_keeps[i], opened + result_keeps[i], ids[i], results[i] FROM simple WHERE results[i] IS NOT NULL RETURNING id),
+        unmarked AS (DELETE FROM lockruntime.marks WHERE id = ANY (ARRAY(SELECT id FROM kept))),
+        gone AS (DELETE FROM lockruntime.holders WHERE id = ANY (ARRAY(SELECT ids[i] FROM simple)) RETURNING id)
+        SELECT ARRAY(SELECT id FROM gone), EXISTS (SELECT FROM kept) INTO freed, durable;
+    END IF;
     FOR i IN 1..cardinality(ids) LOOP
         k := ids[i]; t := tickets[i];
-        now := lockruntime.open_key(k, give_up);
         outcome := NULL; next_ticket := NULL; next_number := NULL; next_token := NULL; withdrawn := false;
+        IF k = ANY (freed) THEN now := opened; outcome := 'free'; RETURN NEXT; CONTINUE; END IF;
+        now := CASE WHEN opened IS NULL THEN lockruntime.open_key(k, give_up) ELSE lockruntime.clock() END;
         IF now IS NULL THEN RETURN NEXT; CONTINUE; END IF;
         IF withdraws[i] THEN
             DELETE FROM lockruntime.waiters WHERE id || decode(ticket, 'hex') = k || decode(t, 'hex');
@@ -319,7 +379,7 @@ BEGIN
 END $$;
 
 -- They run with the caller's rights. Default privileges could have taken this right away, and each role would then need a new GRANT.
-GRANT EXECUTE ON FUNCTION lockruntime.take_number, lockruntime.acquire_batch, lockruntime.release_batch TO PUBLIC;
+GRANT EXECUTE ON FUNCTION lockruntime.take_number, lockruntime.open_keys, lockruntime.acquire_batch, lockruntime.release_batch TO PUBLIC;
 
 -- All requests queue behind an ALTER TABLE that waits, so it only waits for a moment, and tries again after a pause. It comes last,
 -- because its locks last until the commit. A database without keys has no requests, so there it gives up sooner.

@@ -1,5 +1,6 @@
 //! The storage `postgres://`, beyond the conformance suite. Tests share one server, and each has a database or a role of its own.
 
+mod batches;
 mod connections;
 mod crashes;
 mod crowds;

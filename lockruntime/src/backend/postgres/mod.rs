@@ -21,6 +21,7 @@
 //! 1. **One request per key at a time.** A request reads the clock and the rows only after it has
 //!    the mutex. That needs `READ COMMITTED`. So a withdrawal that is executed after an acquire
 //!    request's deadline sees everything that this request did.
+//!    A large batch takes all its mutexes first, and then handles its free keys in one statement.
 //! 2. **A reply that lets a function start or continue is durable**: a grant, a renewal, and a
 //!    handoff within the process. So are results, marks and `min_hold`. The log is written in
 //!    order, so a durable commit also persists all lazy ones before it.
