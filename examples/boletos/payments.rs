@@ -18,7 +18,7 @@ pub enum PayError {
 
 #[distributed_lock(
     key = "boleto:<id>",
-    once = "7d",
+    once = "forever",
     on_interrupted = "refuse",
     fingerprint = cents,
     ignore(bank),

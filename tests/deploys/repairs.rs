@@ -105,7 +105,9 @@ async fn a_mistyped_receipt_is_replaced_without_a_second_charge() {
     locks.scope(pay(&bank, 42, 990)).await.unwrap_err();
     wait_for_charge(&fake).await;
 
-    let typo = run_page_command(&redis.url(), "--done", &[("cents", "cent")]).await;
+    let (_, expires) = list_marks(&redis.url()).await.remove(0);
+    let edits = [("cents", "cent"), ("TIME", &*expires)];
+    let typo = run_page_command(&redis.url(), "--done", &edits).await;
     assert_eq!(typo.code, 0, "{typo:?}");
     let retry = locks.scope(pay(&bank, 42, 990)).await;
     assert!(matches!(
@@ -113,7 +115,7 @@ async fn a_mistyped_receipt_is_replaced_without_a_second_charge() {
         Err(PayError::Lock(LockError::NoResult { .. }))
     ));
 
-    let repair = run_page_command(&redis.url(), "--done", &[("}'", "}' --replace")]).await;
+    let repair = run_page_command(&redis.url(), "--done", &[("--expires TIME", "--replace")]).await;
     assert_eq!(repair.code, 0, "{repair:?}");
     assert_eq!(locks.scope(pay(&bank, 42, 990)).await.unwrap().number, 1);
     assert_eq!(fake.charges_of(42).len(), 1);

@@ -6,11 +6,18 @@ mod with_lookup;
 use std::time::Duration;
 
 use examples::{Behavior, FakeBank};
-use lockruntime::LockManager;
+use lockruntime::{LockError, LockManager};
 use tests::timing;
 
-use crate::bank::Bank;
+use crate::bank::{Bank, Receipt};
 use crate::payments::PayError;
+
+fn is_refused_by_the_mark(outcome: &Result<Receipt, PayError>) -> bool {
+    let Err(PayError::Lock(LockError::OtherRequest { interrupted, .. })) = outcome else {
+        return false;
+    };
+    *interrupted
+}
 
 #[tokio::test]
 async fn with_an_idempotency_key_a_retry_gets_the_receipt_for_its_own_amount_only() {
@@ -30,7 +37,7 @@ async fn with_an_idempotency_key_a_retry_gets_the_receipt_for_its_own_amount_onl
     .await;
 
     let other = locks.scope(pay(&bank, 42, 5)).await;
-    assert!(matches!(other, Err(PayError::OtherAmount)));
+    assert!(is_refused_by_the_mark(&other), "{other:?}");
     assert_eq!(locks.scope(pay(&bank, 42, 990)).await.unwrap().number, 1);
     assert_eq!(fake.charges_of(42).len(), 1);
 }
@@ -54,7 +61,7 @@ async fn with_a_lookup_a_retry_finds_a_charge_and_never_sends_another() {
     // The first request arrives after all.
     bank.charge(42, 990).await.unwrap();
     let other = locks.scope(pay(&bank, 42, 5)).await;
-    assert!(matches!(other, Err(PayError::OtherAmount)));
+    assert!(is_refused_by_the_mark(&other), "{other:?}");
     assert_eq!(locks.scope(pay(&bank, 42, 990)).await.unwrap().number, 1);
     assert_eq!(fake.charges_of(42).len(), 1);
 }

@@ -38,11 +38,10 @@ impl Bank {
 // Begin payments.md
 #[distributed_lock(
     key = "boleto:<id>",
-    once = "7d",
+    once = "forever",
     // On the page: on_interrupted = "refuse",
     on_interrupted = "run",
-    // On the page: fingerprint = cents,
-    fingerprint = false,
+    fingerprint = cents,
     ignore(bank),
     wait = "8s"
 )]

@@ -9,9 +9,10 @@ use crate::payments::PayError;
 
 #[distributed_lock(
     key = "boleto:<id>",
-    once = "7d",
+    once = "forever",
     on_interrupted = "run",
-    fingerprint = false,
+    fingerprint = cents,
+    ignore(bank),
     guard = lock,
     wait = "8s"
 )]

@@ -9,7 +9,7 @@ use crate::payments::PayError;
 // Begin key_changes.md
 #[distributed_lock(
     key = "boleto:<id>",
-    once = "7d",
+    once = "forever",
     on_interrupted = "refuse",
     fingerprint = cents,
     ignore(bank),
@@ -27,7 +27,7 @@ pub(super) async fn charge_once(bank: &Bank, id: u64, cents: u64) -> Result<Rece
 
 #[distributed_lock(
     key = "slip:<id>",
-    once = "7d",
+    once = "forever",
     on_interrupted = "refuse",
     fingerprint = cents,
     ignore(bank),
@@ -45,7 +45,7 @@ async fn charge_slip(bank: &Bank, id: u64, cents: u64) -> Result<Receipt, PayErr
 /// The guide's function, before and after the change.
 #[distributed_lock(
     key = "<prefix>:<id>",
-    once = "7d",
+    once = "forever",
     on_interrupted = "refuse",
     fingerprint = cents,
     ignore(bank),

@@ -18,7 +18,7 @@ pub(crate) async fn pay(bank: &Bank, id: u64, cents: u64) -> Result<Receipt, Pay
 
 #[distributed_lock(
     key = "boleto:<id>",
-    once = "7d",
+    once = "forever",
     on_interrupted = "refuse",
     fingerprint = cents,
     ignore(bank),

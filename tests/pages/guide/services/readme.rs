@@ -33,7 +33,7 @@ pub(crate) mod once {
     use super::{LockError, Path, distributed_lock};
 
     // Begin README.md
-    #[distributed_lock(key = "boleto:<id>", once = "24h", on_interrupted = "refuse")]
+    #[distributed_lock(key = "boleto:<id>", once = "forever", on_interrupted = "refuse")]
     pub(crate) async fn pay(Path(id): Path<u64>) -> Result<String, LockError> {
         lockruntime::start_effect(); // From here on, the bank may have charged, so an error blocks retries.
         println!("charging boleto {id}");

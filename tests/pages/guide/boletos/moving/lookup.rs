@@ -9,9 +9,10 @@ use crate::payments::PayError;
 // Begin key_changes.md
 #[distributed_lock(
     key = "boleto:<id>",
-    once = "7d",
+    once = "forever",
     on_interrupted = "run",
-    fingerprint = false,
+    fingerprint = cents,
+    ignore(bank),
     guard = lock,
     wait = "8s"
 )]
@@ -24,9 +25,10 @@ pub(super) async fn charge_once(bank: &Bank, id: u64, cents: u64) -> Result<Rece
     key = "boleto:<id>",
     // Not on the page:
     manager = NEW_LOCKS,
-    once = "7d",
+    once = "forever",
     on_interrupted = "run",
-    fingerprint = false,
+    fingerprint = cents,
+    ignore(bank, has_old_mark),
     guard = lock,
     wait = "8s",
     result_name = "charge_once"
@@ -49,9 +51,10 @@ async fn charge_slip(
 /// The guide's function, before and after the change.
 #[distributed_lock(
     key = "boleto:<id>",
-    once = "7d",
+    once = "forever",
     on_interrupted = "run",
-    fingerprint = false,
+    fingerprint = cents,
+    ignore(bank),
     guard = lock,
     wait = "8s",
     result_name = "charge_once"

@@ -9,7 +9,7 @@ use crate::payments::PayError;
 // Begin key_changes.md
 #[distributed_lock(
     key = "boleto:<id>",
-    once = "7d",
+    once = "forever",
     on_interrupted = "refuse",
     fingerprint = cents,
     ignore(bank),
@@ -30,7 +30,7 @@ pub(super) async fn charge_once(bank: &Bank, id: u64, cents: u64) -> Result<Rece
     key = "boleto:<id>",
     // Not on the page:
     manager = NEW_LOCKS, allow(effect_in_helper),
-    once = "7d",
+    once = "forever",
     on_interrupted = "refuse",
     fingerprint = cents,
     ignore(bank),
@@ -46,7 +46,7 @@ async fn charge_slip(bank: &Bank, id: u64, cents: u64) -> Result<Receipt, PayErr
 /// The guide's function, before and after the change.
 #[distributed_lock(
     key = "boleto:<id>",
-    once = "7d",
+    once = "forever",
     on_interrupted = "refuse",
     fingerprint = cents,
     ignore(bank),
