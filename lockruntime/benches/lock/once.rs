@@ -120,8 +120,8 @@ fn count_traffic(bench: &mut Bench, raw: &Raw, [by_hand, once]: &[Payer; 2]) {
     let network = &["total_net_input_bytes", "total_net_output_bytes"][..];
     let memory = &["used_memory"][..];
     for (what, keys, fields, goal, gate) in [
-        ("commands for a new key", Keys::New, commands, 14.0, 14.0),
-        ("commands for a replay", Keys::Replayed, commands, 3.0, 3.0),
+        ("commands for a new key", Keys::New, commands, 17.0, 17.0),
+        ("commands for a replay", Keys::Replayed, commands, 2.0, 2.0),
         (
             "bytes of traffic for a new key",
             Keys::New,

@@ -31,7 +31,7 @@ async fn a_new_key_takes_the_fast_paths_and_a_replay_only_reads_its_result() {
     let monitor = server.monitor();
     let new_key =
         "get exists time set set zadd pexpireat hset pexpireat getrange exists zrem set hget del";
-    for expected in [new_key, "get time"] {
+    for expected in [new_key, "get"] {
         let start = monitor.mark();
         assert_eq!(pay(&locks, 100).await.unwrap(), 100);
         let seen = monitor.since(start);
@@ -117,6 +117,8 @@ async fn a_foreign_value_in_place_of_the_labels_is_never_deleted() {
         assert!(locks.stored_result(KEY).await.unwrap().is_some());
         server.raw().run::<()>(&["DEL", &wire::record(KEY)]);
         locks.forget_result(KEY).await.unwrap_err();
+        let result = format!("{}:d", wire::queue(KEY));
+        server.raw().run::<()>(&["DEL", &result]);
         let refused = pay(&server.manager(), 100).await.unwrap_err();
         assert!(format!("{refused:#}").contains("boleto:1"), "{refused:#}");
         assert_eq!(server.raw().run::<String>(&["GET", &labels]), "foreign");

@@ -16,6 +16,7 @@ pub fn record(json: &[u8]) {
 /// Decodes a reply in every way.
 pub fn reply(bytes: &[u8]) {
     if let Ok(value) = redis::parse_redis_value(bytes) {
+        drop(reply::replayed(&value, OwnerToken::ALL));
         drop(reply::acquired(
             &value,
             OwnerToken::ALL,

@@ -8,12 +8,17 @@ use redis::Value;
 use super::reply;
 use crate::backend::MarkLabel;
 
-pub(super) fn write(label: &MarkLabel, text: &mut Vec<u8>) {
-    if let Some(Ok(start)) = label.started.map(|it| it.duration_since(UNIX_EPOCH)) {
-        text.extend(itoa::Buffer::new().format(start.as_millis()).as_bytes());
-    }
-    text.push(b' ');
-    text.extend(label.header.as_deref().unwrap_or_default());
+pub(super) fn write(label: &MarkLabel) -> Vec<u8> {
+    let mut digits = itoa::Buffer::new();
+    let start = match label.started.map(|start| start.duration_since(UNIX_EPOCH)) {
+        Some(Ok(start)) => digits.format(start.as_millis()),
+        Some(Err(_)) | None => "",
+    };
+    [
+        start.as_bytes(),
+        label.header.as_deref().unwrap_or_default(),
+    ]
+    .join(&b' ')
 }
 
 /// Reads a start from a script's reply, where 0 means that it is unknown.

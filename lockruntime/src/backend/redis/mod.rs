@@ -250,6 +250,9 @@ impl RedisShared {
                     return AcquireReply::new(Err(no.error), last);
                 }
             };
+            if let Some(done) = reply::replayed(&value, request.ticket) {
+                return AcquireReply::new(Ok(done), 0);
+            }
             let Some((now, acquired)) = reply::acquired(&value, request.ticket, request.lease)
             else {
                 return AcquireReply::new(Err(connection.unreadable_reply()), last);

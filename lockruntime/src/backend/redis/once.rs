@@ -24,18 +24,15 @@ pub(super) struct Left {
     pub(super) mark_start: Option<SystemTime>,
 }
 
-/// The argument that follows those of an acquire request. It is only one, because each costs the
-/// server time, also in a replay.
+/// The arguments that follow those of an acquire request.
 pub(super) fn acquire_arguments(request: &AcquireRequest, command: &mut Cmd) {
-    let mut text = Vec::with_capacity(192);
-    for number in [request.waited_as, request.mark.map(millis_up)] {
-        if let Some(number) = number {
-            text.extend(itoa::Buffer::new().format(number).as_bytes());
+    for number in [request.mark.map(millis_up), request.waited_as] {
+        match number {
+            Some(number) => arguments::number(number, command),
+            None => command.write_arg(b""),
         }
-        text.push(b' ');
     }
-    label::write(&request.label, &mut text);
-    command.write_arg(&text);
+    command.write_arg(&label::write(&request.label));
 }
 
 /// The size of a result, if the reply to an acquire request says that it is large.
@@ -88,13 +85,12 @@ impl RedisShared {
         &self,
         request: &ReleaseRequest,
     ) -> Result<(Arc<Connection>, Value), BackendError> {
-        let mut labelled = Vec::new();
+        let labelled;
         let ending: &[u8] = match request.attempt {
             Some(AttemptEnd::Succeeded) => b"succeeded",
             Some(AttemptEnd::Failed) => b"failed",
             Some(AttemptEnd::Interrupted) => {
-                labelled.extend(b"interrupted ");
-                label::write(&request.label, &mut labelled);
+                labelled = [&b"interrupted "[..], &label::write(&request.label)].concat();
                 &labelled
             }
             None => b"",

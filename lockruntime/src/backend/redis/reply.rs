@@ -18,7 +18,7 @@ use crate::options::Sharing;
 use crate::token::{Digits, FencingToken, OwnerToken};
 
 /// The reply to this ticket's acquire request with this lease: the server's clock, and what happened to the ticket. The inner `None` means
-/// that the request was too late and did nothing. A lock or a result for another ticket can't be read.
+/// that the request was too late and did nothing. A lock for another ticket can't be read.
 pub(super) fn acquired(
     value: &Value,
     ticket: OwnerToken,
@@ -47,9 +47,6 @@ pub(super) fn acquired(
                 permits => Sharing::Permits(permits),
             },
         },
-        "DONE" if is_ours() => Acquired::Done {
-            result: bytes(parts.get(2)?)?.into(),
-        },
         "HELD" if is_ours() => Acquired::Held {
             token: token(parts.get(2)?)?,
             lease,
@@ -67,6 +64,17 @@ pub(super) fn acquired(
         _ => return None,
     };
     Some((now, Some(acquired)))
+}
+
+/// The stored result, if that is the reply to this ticket's acquire request. It lacks the server's
+/// clock, because reading that would be a tenth of a replay's cost.
+pub(super) fn replayed(value: &Value, ticket: OwnerToken) -> Option<Acquired> {
+    let [word, result, owner] = sequence(value)? else {
+        return None;
+    };
+    let is_ours = bytes(owner)? == ticket.digits(&mut Digits::new()).as_bytes();
+    let result = bytes(result)?.into();
+    (text(word)? == "DONE" && is_ours).then_some(Acquired::Done { result })
 }
 
 /// The part of a heartbeat's reply about one lock.
@@ -402,12 +410,7 @@ mod tests {
                 name(other),
             ]),
             Value::Array(vec![bulk("HELD"), Value::Int(5), bulk("7"), name(other)]),
-            Value::Array(vec![
-                bulk("DONE"),
-                Value::Int(5),
-                bulk("result"),
-                name(other),
-            ]),
+            Value::Array(vec![bulk("DONE"), bulk("result"), name(other)]),
             Value::Nil,
             bulk("HELD"),
             Value::Int(1),
@@ -416,6 +419,7 @@ mod tests {
             Value::Array(vec![bulk("X"), Value::Int(1)]),
         ] {
             assert_eq!(read(&odd), None);
+            assert_eq!(replayed(&odd, ticket), None);
         }
     }
 

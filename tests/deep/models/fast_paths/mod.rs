@@ -97,9 +97,12 @@ fn execute(side: &Side, step: &Step, micros: u64) -> String {
             // A result doesn't remove ticket 3 from the queue, so that ticket gets a handoff.
             let record = format!(",\"key\":\"boleto\",\"once\":{}}}", ticket != 3);
             let waited_as = if has_waited { "1" } else { "" };
-            let once = format!("{waited_as} {mark} {ticket} header of {ticket}");
+            let label = format!("{ticket} header of {ticket}");
             let ticket = owner_token(ticket);
-            side.call(Script::Acquire, &[&ticket, &record, LEASE, &options, &once])
+            side.call(
+                Script::Acquire,
+                &[&ticket, &record, LEASE, &options, mark, waited_as, &label],
+            )
         }
         Step::Release {
             ticket,

@@ -63,8 +63,12 @@ fn acquire(raw: &Raw, ticket: &str) -> Acquired {
         ",\"key\":\"marks\",\"once\":true}",
         "9999999999999 1000 reject   host:1:2:",
     );
-    let once = format!(" {HOUR} 1 {}", header_of(ticket.parse().unwrap()));
-    let reply = eval(raw, ACQUIRE_ONCE[0], &[ticket, rest, HOUR, others, &once]);
+    let label = format!("1 {}", header_of(ticket.parse().unwrap()));
+    let reply = eval(
+        raw,
+        ACQUIRE_ONCE[0],
+        &[ticket, rest, HOUR, others, HOUR, "", &label],
+    );
     match reply.as_sequence().unwrap() {
         [Value::BulkString(word), ..] if word == b"DONE" => Acquired::Done,
         [Value::BulkString(word), ..] if word == b"BUSY" => Acquired::Busy,
