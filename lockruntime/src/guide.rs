@@ -1,9 +1,23 @@
-//! The manual. A plain lock needs two pages before its deploy:
+//! The manual.
 //!
-//! 1. [`service`] puts the lock on a handler.
-//! 2. [`choosing`] sets its key and its limits.
+//! # Before your first deploy
 //!
-//! The rest is for looking things up. Try the common [`questions`] first.
+//! For a plain lock, read:
+//!
+//! 1. [`service`], which puts the lock on a handler.
+//! 2. [`choosing`], which sets its key and its limits.
+//! 3. "Setting up" on the page of your backend: [Redis](self::redis#setting-up) or
+//!    [PostgreSQL](self::postgres#setting-up).
+//!
+//! For payments, also read:
+//!
+//! 4. [`payments`], or [In a transaction](self::within) if a payment only writes to your own PostgreSQL.
+//! 5. [`once`], which says what a retry gets after a timeout or a crash.
+//! 6. [A payment with an unknown outcome](self::operating#a-payment-with-an-unknown-outcome), which
+//!    your operators need.
+//!
+//! **All other pages are reference**, so only open one when you need it. Try the common
+//! [`questions`] first.
 //!
 //! # Locking
 //!
@@ -28,7 +42,7 @@
 //! - [Jobs and leaders](self::background): once in each period, or on one elected instance
 //! - [Consumers](self::consumers): brokers, task queues and webhooks
 //!
-//! # Reference
+//! # Options, errors and guarantees
 //!
 //! - [The attribute](crate::distributed_lock): every argument
 //! - [Errors](self::errors): causes, statuses and fixes
@@ -36,7 +50,7 @@
 //! - [Guarantees](self::guarantees): what you can rely on, also when something fails
 //! - [Transactions in detail](self::edge_cases): edge cases and failures
 //! - [Alternatives](self::comparison): comparing and migrating
-//! - [Reviewing this dependency](self::review): an audit path
+//! - [Reviewing this dependency](self::review): its size, its effects on your servers, and its tests
 //!
 //! # Backends
 //!
@@ -54,10 +68,15 @@
 //! - [Changing a running service](self::key_changes): new keys or backends
 //! - [Where it runs](self::hosts): Lambda, snapshots, plugins, Python and Windows
 //!
-//! # Internals
+//! # For contributors
 //!
-//! - [Connections](self::connections): slow or dead servers
-//! - [Redis keys](self::wire): the stored format, for other languages
+//! These documents aren't part of this crate. You find them in the folder `.github` of our
+//! repository:
+//!
+//! - `AUDIT.md`: the functions and tests behind each promise
+//! - `PROTOCOL.md`: what the library stores in Redis
+//! - `CONNECTIONS.md`: how the manager tells a slow server from a dead connection
+//! - `RARE_CASES.md`: the remaining exceptions to the guarantees
 //!
 //! # Examples
 //!
@@ -120,7 +139,5 @@ pages! {
     errors: "errors",
 
     edge_cases: "edge_cases",
-    connections: "connections",
-    wire: "wire",
     review: "review",
 }

@@ -6,6 +6,39 @@ use std::panic::Location;
 use crate::key::LockKey;
 
 /// The kind of a [`BackendError`].
+///
+/// The manager [retries a temporary error](crate::guide::errors#errors-of-the-backend), and returns
+/// a permanent one at once.
+///
+/// # What PostgreSQL replies
+///
+/// For the `postgres://` backend, the errors in this table are permanent, and so is a failed TLS
+/// handshake. All others count as temporary. That includes `XX000`, which some providers' proxies
+/// send for every outage.
+///
+/// | SQLSTATE | what it means | kind |
+/// |---|---|---|
+/// | class `28`, `42501` | wrong user or password, or a missing permission | `Permission` |
+/// | `3D000` | the database doesn't exist | `Unsupported` |
+/// | `3F000`, `42P01`, `42883` | the schema is missing | `Unsupported` |
+/// | `LR001` | the isolation level isn't `READ COMMITTED` | `Unsupported` |
+/// | `08P01`, if its message says so | PgBouncer refuses the login, the database or a parameter | `Permission`, `Unsupported` |
+///
+/// # What Redis replies
+///
+/// The table lists what servers and proxies reply. An entry in code style is the error's first
+/// word. An entry in quotes can be anywhere in the error's text. Other errors count as temporary,
+/// except failed TLS handshakes and errors of Lua itself.
+///
+/// | kind | temporary | errors | what they usually mean |
+/// |---|---|---|---|
+/// | `NotReady` | yes | `LOADING`, `BUSY`, `MASTERDOWN`, `NOMASTERLINK`, `NOREPLICAS`, `MISCONF`, `CLUSTERDOWN`, `TRYAGAIN`, `MOVED`, `ASK`, `UNBLOCKED`, `IOERR`, `INPROG`, `NOGOODSLAVE`, `NOQUORUM`, `NOSCRIPT`, "max number of clients", "no upstream host", "upstream failure", "upstream protocol error" | The server is loading, busy, failing over, resharding, full of clients or unable to save, or a proxy can't reach it |
+/// | `ReadOnly` | yes | `READONLY`, `REDIRECT` | The server is a replica |
+/// | `OutOfMemory` | yes | `OOM` | `maxmemory` is reached |
+/// | `Permission` | **no** | `NOAUTH`, `WRONGPASS`, `NOPERM`, `DENIED`, "invalid password", "operation not permitted", "no password is set", "without any password configured", "acl failure", "the user executing the script can't", "no permissions to access database" | The login is wrong, the user lacks a permission, or the server is in protected mode |
+/// | `Foreign` | **no** | `WRONGTYPE`, `FOREIGN` | The lock's key holds a value that isn't a lock |
+/// | `Unsupported` | **no** | `NOPROTO`, `CROSSSLOT`, "unknown command", "unknown redis command", "unsupported command", "not allowed from script", "could not find scripting engine", "cluster support disabled" | A command is disabled, or the server or proxy lacks a feature. For `NOPROTO`, add `protocol=2` to the URL |
+/// | `Protocol` | **no** | `EXECABORT`, "wrong number of arguments", "invalid request", "protocol error", "db index is out of range", "select is not allowed" | A proxy alters the requests, or the URL's database number doesn't exist |
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum BackendErrorKind {

@@ -12,7 +12,7 @@ pub fn documented_rights(app: &str, environment: &str) -> Vec<String> {
         .lines()
         .find_map(|line| line.strip_prefix("ACL SETUSER locks on >password "))
         .expect("the page has the line for the user `locks`");
-    line.replace("app:prod", &format!("{app}:{environment}"))
+    line.replace("shop:prod", &format!("{app}:{environment}"))
         .split(' ')
         .filter(|right| *right != "+info")
         .map(str::to_owned)

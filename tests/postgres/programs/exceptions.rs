@@ -1,4 +1,4 @@
-//! Where the rules end. Apart from the first, each exception is a limit in the reference, `lockruntime/src/docs/edge_cases.md`.
+//! Where the rules end. Apart from the first, each exception is a limit in `.github/RARE_CASES.md`.
 //!
 //! An exception is only right if the library can't cure its case without sending more statements in calls where nothing fails.
 

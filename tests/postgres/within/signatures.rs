@@ -288,7 +288,7 @@ async fn a_pooled_connection_of_diesel_async_is_checked() {
 
 #[test]
 fn the_reference_has_the_same_table() {
-    let page = include_str!("../../../lockruntime/src/docs/edge_cases.md");
+    let page = include_str!("../../../.github/RARE_CASES.md");
     let is_row = |line: &&str| line.ends_with("| yes |") || line.ends_with("| no |");
     let documented: BTreeSet<_> = page.lines().filter(is_row).collect();
     assert_eq!(documented, ROWS.iter().copied().collect());

@@ -1,12 +1,12 @@
-//! Checks the names in the table of the plain lock. They can't be links, because rustdoc has no
-//! page for a private function or a script.
+//! Checks the names in the table of the plain lock. They aren't links, because a link can't name
+//! a function in a file.
 
 use std::collections::BTreeSet;
 
 use super::proofs::{mutant_runs, test_exists};
 use super::{code_spans, read, table_rows};
 
-const PAGE: &str = include_str!("../../../lockruntime/src/docs/review.md");
+const PAGE: &str = include_str!("../../../.github/AUDIT.md");
 
 /// Returns the path of a file in `src`, or `None` for the name of a function.
 fn locate(name: &str) -> Option<String> {

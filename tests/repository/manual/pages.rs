@@ -72,6 +72,10 @@ fn is_same(page: &Path, in_browser: &str, in_rustdoc: &str) -> bool {
     if in_rustdoc == "crate::guide#examples" {
         return file.starts_with(in_crate("../examples").canonicalize().unwrap());
     }
+    // Nor does it contain the documents for contributors.
+    if in_rustdoc == "crate::guide#for-contributors" {
+        return file.starts_with(in_crate("../.github").canonicalize().unwrap());
+    }
     match rustdoc_pages().iter().find(|(it, _)| it == path) {
         Some((_, page)) => page.canonicalize().unwrap() == file && anchor == rustdoc_anchor,
         None => defines(&file, path),
@@ -144,6 +148,7 @@ fn a_link_that_fails_in_either_place_is_found() {
         "[another heading][once#limits]\n\n[once#limits]: guide/once.md#handlers",
         "[not in links.md][new]\n\n[new]: guide/once.md",
         "[`examples/ops`] in another folder\n\n[`examples/ops`]: ../../benches",
+        "[`AUDIT.md`] in another folder\n\n[`AUDIT.md`]: review.md",
         "[`LockError`] in another file\n\n[`LockError`]: ../lib.rs",
     ] {
         assert_eq!(faulty_links(&page, bad).len(), 1, "{bad}");

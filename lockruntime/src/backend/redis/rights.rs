@@ -340,7 +340,7 @@ mod tests {
     /// The page shows the same rule as the error.
     #[test]
     fn the_docs_have_the_line() {
-        let line = acl_line("lib_lock:app:prod:");
+        let line = acl_line("lib_lock:shop:prod:");
         assert!(
             include_str!("../../docs/backends/redis.md").contains(&line),
             "{line}"

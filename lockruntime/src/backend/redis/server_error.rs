@@ -1,7 +1,7 @@
 //! Classifies the errors of servers: those that pass by themselves, and those that somebody must fix.
 //!
-//! Only [`kind_of`] decides. Its tables come from the sources of Redis, Valkey, Envoy and twemproxy. `docs/errors.md` shows the
-//! same tables, and what each kind of call does then.
+//! Only [`kind_of`] decides. Its tables come from the sources of Redis, Valkey, Envoy and twemproxy. The docs of
+//! `BackendErrorKind` show the same tables, and `docs/errors.md` what each kind of call does then.
 //!
 //! The first match counts:
 //!
@@ -693,7 +693,7 @@ mod tests {
     /// The page has a row for each kind, and no error is there twice.
     #[test]
     fn the_docs_show_the_table() {
-        let page = include_str!("../../docs/errors.md");
+        let page = include_str!("../../error/backend.rs");
         let codes = CODES
             .iter()
             .map(|(code, kind, _)| (format!("`{code}`"), kind));

@@ -11,7 +11,7 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 use super::liveness::Liveness;
 
-/// The limits of one reply. `docs/errors.md` states them.
+/// The limits of one reply. `.github/CONNECTIONS.md` states them.
 const MOST_BYTES: usize = 64 * 1_024 * 1_024;
 const MOST_VALUES: usize = 2_000_000;
 const DEEPEST: usize = 32;
