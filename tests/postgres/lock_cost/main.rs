@@ -29,9 +29,12 @@ fn server_time(server: &PostgresServer) -> f64 {
 
 #[tokio::main(worker_threads = 2)]
 async fn main() {
-    let words: Vec<String> = std::env::args().skip(1).collect();
+    let arguments: Vec<String> = std::env::args().skip(1).collect();
+    let arguments = arguments.iter().map(String::as_str);
+    let (settings, words): (Vec<_>, Vec<_>) = arguments.partition(|it| it.contains('='));
     let is_wanted = |name: &str| words.is_empty() || words.iter().any(|word| name.contains(word));
-    let server = PostgresServer::start(&["fsync=on", "shared_buffers=128MB"]);
+    let usual = ["fsync=on", "shared_buffers=128MB"];
+    let server = PostgresServer::start(&[&usual[..], &settings].concat());
     server.sql(DATABASE).run(table::CREATE);
     loads::run(&server, is_wanted).await;
     if is_wanted("crowds") {
