@@ -1,8 +1,14 @@
 -- lockruntime, migration 5: a mark remembers its request, and requests of the backend postgres:// cost less.
--- Older versions of the library work with it, so you can apply it beside a running service. Run it in one transaction.
+-- Older versions of the library work with it, so you can apply it beside a running service.
+-- It is one statement, because its functions would fail every request if they were committed without their columns.
 --
 -- A key with 16 holders or more has a crowd, whose number is kept in `locks`. That number only counts while `counted` equals `last`.
 -- Every grant changes `last`, so one that doesn't count its holder, such as that of an older function, causes a recount.
+DO $headers$
+DECLARE
+    own_timeout text := current_setting('lock_timeout');
+    tries integer;
+BEGIN
 
 -- Returns the next arrival number, or with `held_until` the fencing token of a new holder, whom it counts.
 CREATE OR REPLACE FUNCTION lockruntime.take_number(k bytea, now bigint, held_until bigint) RETURNS bigint LANGUAGE plpgsql AS $$
@@ -383,14 +389,9 @@ GRANT EXECUTE ON FUNCTION lockruntime.take_number, lockruntime.open_keys, lockru
 
 -- All requests queue behind an ALTER TABLE that waits, so it only waits for a moment, and tries again after a pause. It comes last,
 -- because its locks last until the commit. A database without keys has no requests, so there it gives up sooner.
-DO $$
-DECLARE
-    own_timeout text := current_setting('lock_timeout');
-    tries integer;
-BEGIN
-    -- Applying this file again locks nothing.
-    IF (SELECT count(*) = 5 FROM pg_catalog.pg_attribute WHERE attrelid IN ('lockruntime.locks'::regclass, 'lockruntime.marks'::regclass)
-        AND attname IN ('counted', 'crowd', 'crowd_until', 'started', 'header')) THEN RETURN; END IF;
+-- Applying this file again locks nothing.
+IF (SELECT count(*) < 5 FROM pg_catalog.pg_attribute WHERE attrelid IN ('lockruntime.locks'::regclass, 'lockruntime.marks'::regclass)
+    AND attname IN ('counted', 'crowd', 'crowd_until', 'started', 'header')) THEN
     tries := CASE WHEN EXISTS (SELECT FROM lockruntime.locks) THEN 25 ELSE 3 END;
     FOR try IN 1..tries LOOP
         BEGIN
@@ -399,13 +400,16 @@ BEGIN
                 ADD COLUMN IF NOT EXISTS counted bigint, ADD COLUMN IF NOT EXISTS crowd bigint, ADD COLUMN IF NOT EXISTS crowd_until bigint;
             ALTER TABLE lockruntime.marks ADD COLUMN IF NOT EXISTS started bigint, ADD COLUMN IF NOT EXISTS header bytea;
             PERFORM set_config('lock_timeout', own_timeout, true);
-            RETURN;
+            EXIT;
         EXCEPTION WHEN lock_not_available OR deadlock_detected THEN
+            IF try = tries THEN
+                RAISE 'migration 5 could not lock the tables lockruntime.locks and lockruntime.marks, which a long transaction is using, such as that of pg_dump or a vacuum; nothing was changed, so migrate again when it has finished'
+                    USING ERRCODE = 'lock_not_available';
+            END IF;
             PERFORM pg_sleep(0.25);
         END;
     END LOOP;
-    RAISE 'migration 5 could not lock the tables lockruntime.locks and lockruntime.marks, which a long transaction is using, such as that of pg_dump or a vacuum; migrate again when it has finished'
-        USING ERRCODE = 'lock_not_available';
-END $$;
+END IF;
 
 INSERT INTO lockruntime.migrations (number, name) VALUES (5, 'headers') ON CONFLICT DO NOTHING;
+END $headers$;

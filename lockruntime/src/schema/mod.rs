@@ -87,7 +87,7 @@ mod tests {
         "de714667b4dfd025a54a10a080202259bb5a9f5bd24d51b3d454fc74476b56ed",
         "ee78c713562506c242898f4486826a74d16b7daf7ca56883867ddfa2b782d970",
         "20bf8b143eae1db885017e4969d2cbfaa80d247713bad884e82900bb188f5d43",
-        "4753b8d610bfcc9d2007036fd35ca5162337d823989ce427024a92ffb217cd2b",
+        "e069186623f1068b11c6758f1becb064fa1df4e634d98ef8026569eca092c461",
     ];
 
     #[test]
@@ -122,7 +122,8 @@ mod tests {
                 "INSERT INTO lockruntime.migrations (number, name) VALUES ({number}, '{}') ON CONFLICT DO NOTHING;",
                 step.name
             );
-            assert!(step.sql.trim_end().ends_with(&record), "{number}");
+            let mut statements = step.sql.lines().filter(|line| !line.starts_with("END $"));
+            assert_eq!(statements.next_back(), Some(&*record), "{number}");
         }
     }
 }

@@ -66,6 +66,8 @@ END IF;
 {optional}EXCEPTION WHEN insufficient_privilege THEN
     IF step IS NULL THEN RAISE; END IF;
     RAISE 'migration % is missing, and this role may not apply it: %', step, SQLERRM USING ERRCODE = SQLSTATE;
+-- Raised anew, or psql would print the whole migration below the message.
+WHEN lock_not_available THEN RAISE '%', SQLERRM USING ERRCODE = SQLSTATE;
 END $lockruntime$;
 "
     )

@@ -143,6 +143,34 @@ async fn behind_a_backup_within_and_transaction_skip_the_migration() {
     assert_eq!(lockruntime::transaction::migrate(&db).await.unwrap(), 1);
 }
 
+#[test]
+fn without_a_transaction_a_migration_that_gives_up_changes_nothing() {
+    let (_, mut backup) = before_the_migration("by_psql");
+    let programs: String = backup.value("SELECT setting FROM pg_config WHERE name = 'BINDIR'");
+    backup.run(BACKUP);
+    let folder = tests::server::Folder::new("migration");
+    let file = folder.path().join("migration.sql");
+    for script in [MIGRATIONS[4].sql, &lockctl("", &["schema"]).out] {
+        std::fs::write(&file, script).unwrap();
+        let mut psql = std::process::Command::new(format!("{programs}/psql"));
+        let output = psql
+            .args(["-X", &owners_url("by_psql"), "-f"])
+            .arg(&file)
+            .output();
+        let errors = String::from_utf8(output.unwrap().stderr).unwrap();
+        assert!(
+            errors.contains("pg_dump") && errors.lines().count() < 5,
+            "{errors}"
+        );
+        let mut sql = SERVER.sql("by_psql");
+        assert_eq!(sql.run(&old_call(1)), ["held", "free"]);
+        assert_eq!(
+            sql.run("SELECT max(number) FROM lockruntime.migrations"),
+            ["4"]
+        );
+    }
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn older_migrations_that_are_applied_again_drop_no_header() {
     let (url, mut owner) = super::database("reverted");
