@@ -54,7 +54,7 @@ pub(super) fn check(args: &Args, function: &Function, placeholders: &Placeholder
     if missing.is_empty() {
         return Vec::new();
     }
-    let message = describe(&missing, args.fingerprint.is_some());
+    let message = describe(&missing, args);
     vec![Error::new(once, message)]
 }
 
@@ -212,12 +212,17 @@ fn report_unknown(args: &Args, function: &Function) -> Vec<Error> {
 }
 
 /// Offers no edit to paste, because only the author knows which argument is an amount.
-fn describe(missing: &[&str], has_fingerprint: bool) -> String {
-    let running = if has_fingerprint {
+fn describe(missing: &[&str], args: &Args) -> String {
+    let running = if args.fingerprint.is_some() {
         "If this function already runs in production, don't change its fingerprint: that refuses \
          the retries of paid requests until their results expire, and with \"forever\" for good. \
          There, use `ignore(…)`, which keeps the current behaviour, and check the user before the \
          call"
+    } else if args.has(Argument::OnInterrupted) && !args.refuses_if_interrupted {
+        "If this function already runs in production, deploy `ignore(…)` first. Add the \
+         fingerprint when no older process is left and its marks are resolved, because at such a \
+         mark another request would run, and take the result from the first. Changing a \
+         fingerprint later refuses the retries of paid requests"
     } else {
         "A first fingerprint is safe to add in a running service, but changing it later refuses \
          the retries of paid requests"
@@ -319,6 +324,27 @@ mod tests {
             ("fingerprint = memo.map(|sum| sum.cents)", "sum"),
             ("fingerprint = (memo.map(|sum| sum.cents), sum)", ""),
             ("fingerprint = memo.map(|it| it * sum)", ""),
+            (
+                "fingerprint = match memo { Some(sum) => sum.0, None => 0 }",
+                "sum",
+            ),
+            (
+                "fingerprint = match memo { Some(it) => it.0, None => sum.0 }",
+                "",
+            ),
+            (
+                "fingerprint = match sum { Some(sum) => sum.0, None => memo.0 }",
+                "",
+            ),
+            (
+                "fingerprint = if let Some(sum) = memo { sum } else { 0 }",
+                "sum",
+            ),
+            (
+                "fingerprint = if let Some(sum) = sum { sum } else { memo }",
+                "",
+            ),
+            ("fingerprint = { let sum = memo.len(); sum }", "sum"),
             ("fingerprint = &memo[..sum]", ""),
             ("with(a = sum.0, b = a + 1), fingerprint = (b, memo)", ""),
             ("with(sum = memo.len()), fingerprint = sum", "sum"),
@@ -391,7 +417,8 @@ mod tests {
         let parameters = "id: u64, cents: u64, user: User";
         let first = error("id", parameters);
         let changed = error("id; fingerprint = cents", parameters);
-        assert!(first.contains("A first fingerprint is safe"), "{first}");
+        // These functions have "run".
+        assert!(first.contains("its marks are resolved"), "{first}");
         assert!(
             changed.contains("don't change its fingerprint"),
             "{changed}"
