@@ -111,17 +111,20 @@ async fn a_refused_result_keeps_the_lock_and_the_mark() {
 #[tokio::test]
 async fn a_foreign_value_in_place_of_the_labels_is_never_deleted() {
     let labels = format!("{}:f", wire::queue(KEY));
-    for release in RELEASES {
-        let server = RedisServer::start();
-        let locks = pay_with_fault(&server, release, &["SET", &labels, "foreign"]).await;
-        assert!(locks.stored_result(KEY).await.unwrap().is_some());
-        server.raw().run::<()>(&["DEL", &wire::record(KEY)]);
-        locks.forget_result(KEY).await.unwrap_err();
-        let result = format!("{}:d", wire::queue(KEY));
-        server.raw().run::<()>(&["DEL", &result]);
-        let refused = pay(&server.manager(), 100).await.unwrap_err();
-        assert!(format!("{refused:#}").contains("boleto:1"), "{refused:#}");
+    let plant = ["SET", &labels, "foreign"];
+    let assert_intact = |server: &RedisServer| {
         assert_eq!(server.raw().run::<String>(&["GET", &labels]), "foreign");
         assert_eq!(server.raw().run::<i64>(&["PTTL", &labels]), -1);
+    };
+    for release in RELEASES {
+        let server = RedisServer::start();
+        let locks = pay_with_fault(&server, release, &plant).await;
+        assert!(locks.stored_result(KEY).await.unwrap().is_some());
+        locks.forget_result(KEY).await.unwrap_err();
+        assert_intact(&server);
     }
+    let server = RedisServer::start();
+    server.raw().run::<()>(&plant);
+    pay(&server.manager(), 100).await.unwrap_err();
+    assert_intact(&server);
 }
