@@ -33,7 +33,7 @@ type Failure = Box<dyn std::error::Error + Send + Sync>;
 async fn handle(message: &Message) -> Result<(), Failure> {
     let outcome = ship(message).await;
     // As text, a lock error from inside `ship` can't pass for an outage, which is retried forever.
-    outcome.map_err(|error| error.to_string().into())
+    outcome.map_err(|error| format!("{error:#}").into())
 }
 
 /// Stands for a call to a carrier, which takes the body's number of milliseconds. Send a real one

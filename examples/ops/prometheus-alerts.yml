@@ -177,7 +177,7 @@ groups:
           severity: warning
         annotations:
           summary: The job {{ $labels.template }} is missing a period
-          description: "No instance has finished a run in the first three quarters of a period, or a new job hasn't finished its first run. Check that the workers are up, and search their logs for the job's key."
+          description: "No instance has finished a run in the first three quarters of a period, or a new job hasn't finished its first run. Check that the workers are up, and search their logs for the job's key. If a healthy run just takes that long, raise this rule's threshold."
           runbook: lockruntime/src/docs/operating.md#a-job-misses-a-period
       # The reconciling job of guide/once.md sets both gauges on the instance that ran it. The other instances keep their older counts,
       # so this takes the count with the newest timestamp. It looks back a week, because that instance may have restarted or gone since.

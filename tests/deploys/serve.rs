@@ -247,14 +247,14 @@ async fn beside_axum_a_spawned_actix_web_finishes_its_handlers() -> io::Result<(
         timing::until("the debit starts", timing::timeout(), has_started).await;
     };
     let budget = timing::timeout();
-    // Begin cancellation.md
+    // Begin two_servers.md
     let admin = axum::serve(listener, admin_app).with_graceful_shutdown(locks.shutdown_requested());
     let both = async |stop| {
         let public = tokio::spawn(server.shutdown_signal(stop).run());
         tokio::try_join!(async { public.await? }, admin.into_future()).map(drop)
     };
     locks.serve(signal, budget, both).await?;
-    // End cancellation.md
+    // End two_servers.md
     assert_eq!(steps.try_recv(), Ok("credit"));
     Ok(())
 }

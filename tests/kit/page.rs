@@ -79,6 +79,19 @@ impl Page {
         }
     }
 
+    /// Reads an example that a page tells its readers to copy, as a page with one block.
+    pub fn read_example(path: &str) -> Self {
+        let block = Block {
+            lines: read_lines(path),
+            needs_file: true,
+        };
+        Self {
+            path: path.to_owned(),
+            blocks: vec![block],
+            code: Vec::new(),
+        }
+    }
+
     /// Exempts the block that has these words.
     pub fn skip_block(mut self, words: &str) -> Self {
         let has_words = |block: &Block| block.lines.iter().any(|it| it.text.contains(words));

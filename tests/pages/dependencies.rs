@@ -67,7 +67,7 @@ fn a_project_has_only_the_dependencies_that_its_pages_name() {
         ("tests/pages/projects/consumer", guide("background")),
         ("examples/frameworks/alone/apalis", header("with_apalis")),
         ("examples/frameworks/alone/graphql", header("with_graphql")),
-        ("examples/frameworks/alone/websocket", guide("guards")),
+        ("examples/frameworks/alone/websocket", header("websocket")),
     ] {
         let manifest = read(&format!("{package}/Cargo.toml"));
         assert_eq!(find_unnamed(&manifest, &text), [""; 0], "{package}");
@@ -77,7 +77,7 @@ fn a_project_has_only_the_dependencies_that_its_pages_name() {
 #[test]
 fn a_crate_or_feature_that_the_page_omits_is_found() {
     let manifest = read("examples/frameworks/alone/websocket/Cargo.toml");
-    let page = read("lockruntime/src/docs/guide/guards.md");
+    let page = read("examples/frameworks/src/bin/websocket.rs");
     for (words, missing) in [
         (" tracing-subscriber", "tracing-subscriber"),
         ("axum/ws,", "axum/ws"),

@@ -84,6 +84,21 @@ impl LockManager {
     /// stops its workers in the middle of their handlers, and `select!`, `try_join!` or a panic in
     /// a `join!` drop it. The guide shows [two servers](crate::guide::cancellation#two-servers).
     ///
+    /// # With a second manager
+    ///
+    /// Call [its `shutdown`](crate::guide::cancellation#with-a-second-manager) after `serve`. Its
+    /// locks get less protection:
+    ///
+    /// * Holding one doesn't always keep a handler running. If its client has disconnected, `serve`
+    ///   drops the handler near the end of the budget, unless its first lock came from the second
+    ///   manager, or it is running one of that manager's `once` functions.
+    /// * Its `shutdown` can return before a handler has committed if the client is still connected,
+    ///   or if the handler calls `run_to_end` itself. So give `serve` a budget that covers the
+    ///   whole handler.
+    /// * A handler can stop halfway. If it gets its first lock from the second manager just as the
+    ///   drain ends, `serve` may not count it as started. Its first locked function then runs, but
+    ///   its next lock fails with `ShuttingDown`.
+    ///
     /// # Cancel safety
     ///
     /// Dropping the future drops the server. After the signal, the locks still shut down.

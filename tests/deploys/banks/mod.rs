@@ -67,6 +67,33 @@ async fn with_a_lookup_a_retry_finds_a_charge_and_never_sends_another() {
 }
 
 #[tokio::test]
+async fn a_receipt_without_a_fingerprint_is_only_returned_for_its_own_amount() {
+    #[lockruntime::distributed_lock(
+        key = "boleto:42",
+        once = "forever",
+        on_interrupted = "run",
+        result_name = "charge_once"
+    )]
+    async fn charge_once() -> Result<Receipt, PayError> {
+        Ok(Receipt {
+            number: 1,
+            cents: 990,
+        })
+    }
+
+    let fake = FakeBank::start("127.0.0.1:0", Duration::ZERO)
+        .await
+        .unwrap();
+    let bank = Bank::new(fake.url(), timing::timeout()).unwrap();
+    let locks = LockManager::memory();
+    locks.scope(charge_once()).await.unwrap();
+    let pay = |cents| locks.scope(crate::payments::pay(&bank, 42, cents));
+    assert!(matches!(pay(5).await, Err(PayError::OtherAmount)));
+    assert_eq!(pay(990).await.unwrap().number, 1);
+    assert!(fake.charges_of(42).is_empty());
+}
+
+#[tokio::test]
 async fn a_redirect_is_an_unknown_outcome_and_no_second_charge() {
     let fake = FakeBank::start("127.0.0.1:0", Duration::ZERO)
         .await

@@ -10,14 +10,14 @@ use tokio::time::timeout;
 use super::{Failure, SECOND};
 
 async fn check(locks: &LockManager, new_locks: &LockManager) -> Result<(), Failure> {
-    // Begin key_changes.md
+    // Begin two_managers.md
     let wait = Duration::from_secs(5);
     // Instances that shared a key would wait for each other.
     let key = format!("startup:{}", std::time::UNIX_EPOCH.elapsed()?.as_nanos());
     // On the page: let inner = NEW_LOCKS.lock(&key).wait(wait).run(async {});
     let inner = new_locks.lock(&key).wait(wait).run(async {});
     locks.lock(&key).wait(wait).run(inner).await??;
-    // End key_changes.md
+    // End two_managers.md
     Ok(())
 }
 

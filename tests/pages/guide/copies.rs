@@ -57,8 +57,6 @@ fn the_code_of_frameworks_is_tested() {
     Page::read("lockruntime/src/docs/guide/frameworks.md")
         .file("examples/frameworks/src/users.rs")
         .file("examples/frameworks/src/bin/with_tonic.rs")
-        .file("examples/frameworks/src/bin/with_axum_0_5.rs")
-        .file("examples/frameworks/src/bin/with_axum_0_7.rs")
         .file("examples/frameworks/src/bin/with_rocket.rs")
         .file("examples/frameworks/src/bin/with_poem.rs")
         .assert_same();
@@ -67,7 +65,6 @@ fn the_code_of_frameworks_is_tested() {
 #[test]
 fn the_code_of_guards_is_tested() {
     Page::read("lockruntime/src/docs/guide/guards.md")
-        .file("examples/frameworks/src/bin/websocket.rs")
         .file("tests/kit/bin/script.rs")
         .assert_same();
 }
@@ -83,24 +80,16 @@ fn the_code_of_idempotency_is_tested() {
 fn the_code_of_key_changes_is_tested() {
     Page::read("lockruntime/src/docs/guide/key_changes.md")
         .file("tests/deploys/changes/plain.rs")
-        .file("tests/deploys/changes/once/refuse.rs")
-        .file("tests/deploys/changes/once/lookup.rs")
         .file("tests/deploys/changes/rows.rs")
-        .file("tests/deploys/changes/startup.rs")
         .file("tests/deploys/changes/background.rs")
-        .file("tests/pages/guide/boletos/moving/mod.rs")
-        .file("tests/pages/guide/boletos/moving/refuse.rs")
-        .file("tests/pages/guide/boletos/moving/lookup.rs")
         .assert_same();
 }
 
 #[test]
 fn the_code_of_once_is_tested() {
     Page::read("lockruntime/src/docs/guide/once.md")
-        .file("examples/boletos/reconcile.rs")
         .excerpt("examples/boletos/axum_main.rs", "tokio::spawn(", 1)
         .excerpt("examples/boletos/actix_main.rs", "tokio::spawn(", 1)
-        .file("tests/pages/guide/code/reconcile.rs")
         .assert_same();
 }
 
@@ -111,20 +100,55 @@ fn the_code_of_payments_is_tested() {
         .file("examples/boletos/bank.rs")
         .file("examples/boletos/payments.rs")
         .file("examples/boletos/axum_routes.rs")
-        .file("examples/boletos/actix_routes.rs")
         .file_without("examples/boletos/axum_main.rs", &additions)
-        .file_without("examples/boletos/actix_main.rs", &additions)
         .file("tests/pages/guide/boletos/on_axum.rs")
-        .file("tests/pages/guide/boletos/on_actix.rs")
         .file("tests/deploys/banks/with_key.rs")
         .file("tests/deploys/banks/with_lookup.rs")
         .assert_same();
 }
 
 #[test]
-fn the_code_of_cancellation_is_tested() {
-    Page::read("lockruntime/src/docs/guide/cancellation.md")
+fn the_code_of_the_recipes_for_a_rolling_deploy_is_tested() {
+    Page::read("examples/recipes/new_key_with_once.md")
+        .file("tests/deploys/changes/once/refuse.rs")
+        .file("tests/deploys/changes/once/lookup.rs")
+        .file("tests/pages/guide/boletos/moving/refuse.rs")
+        .file("tests/pages/guide/boletos/moving/lookup.rs")
+        .assert_same();
+    Page::read("examples/recipes/two_managers.md")
+        .file("tests/deploys/changes/startup.rs")
+        .file("tests/pages/guide/boletos/moving/mod.rs")
+        .assert_same();
+}
+
+#[test]
+fn the_code_of_the_recipes_for_transactions_is_tested() {
+    Page::read("examples/recipes/within_beside_redis.md")
+        .file("tests/pages/guide/services/within_after_readme.rs")
+        .assert_same();
+    Page::read("examples/recipes/transaction_drivers.md")
+        .file("tests/pages/guide/code/with_deadpool.rs")
+        .file("tests/pages/guide/code/with_diesel.rs")
+        .assert_same();
+}
+
+#[test]
+fn the_code_of_two_servers_is_tested() {
+    Page::read("examples/recipes/two_servers.md")
         .file("tests/deploys/serve.rs")
+        .assert_same();
+}
+
+#[test]
+fn each_example_that_a_guide_copies_is_tested() {
+    Page::read_example("examples/boletos/reconcile.rs")
+        .file("tests/pages/guide/code/reconcile.rs")
+        .assert_same();
+    Page::read_example("examples/boletos/actix_main.rs")
+        .file("tests/pages/guide/boletos/on_actix.rs")
+        .assert_same();
+    Page::read_example("examples/within/src/main.rs")
+        .file("tests/pages/guide/services/within.rs")
         .assert_same();
 }
 
@@ -147,14 +171,9 @@ fn the_code_of_transfers_is_tested() {
 #[test]
 fn the_code_of_within_is_tested() {
     Page::read("lockruntime/src/docs/guide/within.md")
-        .file("examples/within/src/main.rs")
         .file("examples/within/src/payments.rs")
-        .file("tests/pages/guide/services/within.rs")
-        .file("tests/pages/guide/services/within_after_readme.rs")
         .file("tests/pages/guide/services/payments/mod.rs")
         .file("tests/pages/guide/code/with_sqlx.rs")
-        .file("tests/pages/guide/code/with_deadpool.rs")
-        .file("tests/pages/guide/code/with_diesel.rs")
         .assert_same();
 }
 
@@ -172,7 +191,7 @@ fn the_code_inside_sentences_is_tested() {
             ".run(|lock| poll_feed(lock.fencing_token()))",
         ),
         (
-            include_str!("../../../lockruntime/src/docs/guide/within.md"),
+            include_str!("../../../examples/recipes/within_beside_redis.md"),
             include_str!("services/within_after_readme.rs"),
             "payments::LOCKS.shutdown(budget / 4).await;",
         ),

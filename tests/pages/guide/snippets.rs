@@ -274,7 +274,7 @@ mod inner_locks {
     async fn handle(message: &Message) -> Result<(), Failure> {
         let outcome = apply(message).await; // sends `message.id` to the provider as its idempotency key
         // As text, a lock error from inside `apply` can't pass for an outage, which is retried forever.
-        outcome.map_err(|error| error.to_string().into())
+        outcome.map_err(|error| format!("{error:#}").into())
     }
     // End consumers.md
 
@@ -312,7 +312,7 @@ mod inner_locks {
     async fn a_lock_error_of_a_started_handler_is_no_outage_and_keeps_its_text() {
         let process = TestLocks::new();
         for (id, error) in cause_outage_errors().await.into_iter().enumerate() {
-            let text = error.to_string();
+            let text = format!("{error:#}");
             let error = Failure::from(error);
             assert!(is_outage(&error), "{text}");
             let error = Mutex::new(Some(error));

@@ -20,15 +20,17 @@ fn main() -> Result<()> {
 
 fn write_actix_service() -> Result<()> {
     write_payment(&["pub struct Bank"])?;
-    write("routes.rs", &copy("payments", &["impl ResponseError"])?)?;
-    write("main.rs", &copy("payments", &["HttpServer::new"])?)
+    write("actix_routes.rs", &copy_example("actix_routes.rs")?)?;
+    let main = copy_example("actix_main.rs")?;
+    let lines = main.lines().filter(|line| !line.contains("reconcile"));
+    write("main.rs", &lines.collect::<Vec<_>>().join("\n"))
 }
 
 /// This one also gets the lookup, and the reconciling job that needs it.
 fn write_axum_service() -> Result<()> {
     write_payment(&["pub struct Bank", "fn find_charge"])?;
     write("routes.rs", &copy("payments", &["impl IntoResponse"])?)?;
-    write("reconcile.rs", &copy("once", &["fn run_job"])?)?;
+    write("reconcile.rs", &copy_example("reconcile.rs")?)?;
     let main = copy("payments", &["axum::serve"])?;
     let (before, after) = main.split_once("let layer").ok_or("no line has `layer`")?;
     let spawn = copy("once", &["tokio::spawn"])?;
@@ -62,6 +64,16 @@ fn copy(page: &str, texts: &[&str]) -> Result<String> {
         code.push_str(block.ok_or(format!("no block of {page}.md has {text}"))?);
     }
     Ok(code)
+}
+
+/// Takes a file of `examples/boletos`, without the inner attributes that `include!` rejects.
+fn copy_example(file: &str) -> Result<String> {
+    let path = format!("../../../../examples/boletos/{file}");
+    println!("cargo::rerun-if-changed={path}");
+    let source = fs::read_to_string(path)?;
+    let lines = source.split_inclusive('\n');
+    let is_inner = |line: &str| line.starts_with("//!") || line.starts_with("#![");
+    Ok(lines.filter(|line| !is_inner(line)).collect())
 }
 
 fn write(file: &str, code: &str) -> Result<()> {

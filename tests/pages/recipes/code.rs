@@ -74,7 +74,9 @@ pub(super) async fn migrate_if_needed(state: &AppState) -> Result<(), Failure> {
 async fn migrate(state: &AppState) -> Result<(), Failure> {
     state.apply_pending_migrations().await
 }
+// End recipes.md
 
+// Begin provider_customer.md
 pub(super) async fn customer(state: &AppState, user: u64) -> Result<String, Failure> {
     match state.saved_customer(user).await? {
         Some(id) => Ok(id),
@@ -92,7 +94,9 @@ async fn create_customer(state: &AppState, user: u64) -> Result<String, Failure>
     let id = state.create_at_provider(user, &idempotency_key).await?;
     state.save_customer(user, &id).await
 }
+// End provider_customer.md
 
+// Begin recipes.md
 pub(super) async fn call_partner(
     state: &AppState,
     request: Request,

@@ -29,6 +29,7 @@ use code::Failure;
 use state::{AppState, Shared};
 
 const PAGE: &str = include_str!("../../../lockruntime/src/docs/guide/recipes.md");
+const INDEX_RECIPE: &str = include_str!("../../../examples/recipes/concurrent_index.md");
 const CROWD: usize = 1_000;
 
 /// What a caller got, with an error as its text.
@@ -203,7 +204,10 @@ fn assert_all(answers: &[Answer<String>], expected: Result<&str, &str>) {
 
 /// Returns the page's inline code that starts with these words.
 fn find_code(start: &str) -> &'static str {
-    let found = PAGE.split('`').find(|code| code.starts_with(start));
+    let mut spans = [PAGE, INDEX_RECIPE]
+        .into_iter()
+        .flat_map(|page| page.split('`'));
+    let found = spans.find(|code| code.starts_with(start));
     found.unwrap_or_else(|| panic!("the page lacks {start}"))
 }
 
@@ -220,6 +224,9 @@ async fn end(redis: &RedisServer) {
 fn the_code_of_the_recipes_is_tested() {
     Page::read("lockruntime/src/docs/guide/recipes.md")
         .file("examples/cache/products.rs")
+        .file("tests/pages/recipes/code.rs")
+        .assert_same();
+    Page::read("examples/recipes/provider_customer.md")
         .file("tests/pages/recipes/code.rs")
         .assert_same();
 }

@@ -1,4 +1,24 @@
 //! One WebSocket for each user, across all instances, in axum 0.8.
+//!
+//! Copy this file as your `main.rs`, and put your work into `answer`. It needs:
+//!
+//! ```text
+//! cargo add lockruntime --git URL --features axum    # URL is the address of its repository
+//! cargo add axum tokio tracing tracing-subscriber --features axum/ws,tokio/full
+//!
+//! export LOCK_URL='redis://127.0.0.1:6379?app=shop&env=dev'
+//! ```
+//!
+//! A second connection gets a 503. The socket closes when its lock is lost, which also cancels
+//! `answer` midway. It also closes after a failed message, at a shutdown, and after 20 seconds of
+//! silence, so let your client reconnect with a backoff. A browser can't see the 503, so it reports
+//! a refusal, a deploy and an outage alike, as close code 1006.
+//!
+//! - `endless` keeps the long hold from being reported as stuck.
+//! - After `kill -9`, the user gets a 503 until the lease expires, for up to 30 seconds by default.
+//! - A locked call for the session's key would deadlock, because a guard isn't reentrant.
+//! - If you split the socket, keep its tasks in a `JoinSet` inside `talk`, or they keep it open
+//!   after a lost lock.
 
 use std::time::Duration;
 

@@ -171,7 +171,7 @@ async fn handle_in_turn(message: Message) -> Result<(), Failure> {
 async fn handle(message: &Message) -> Result<(), Failure> {
     let outcome = apply(message).await; // sends `message.id` to the provider as its idempotency key
     // As text, a lock error from inside `apply` can't pass for an outage, which is retried forever.
-    outcome.map_err(|error| error.to_string().into())
+    outcome.map_err(|error| format!("{error:#}").into())
 }
 
 /// Unlike `is_retryable`, this doesn't endlessly repeat a task that always reaches `max_hold`.

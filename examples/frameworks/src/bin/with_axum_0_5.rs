@@ -4,12 +4,10 @@ use axum::{Router, extract::Path, http::StatusCode, routing::post};
 use axum_0_5 as axum;
 use frameworks::users;
 
-// Begin frameworks.md
 async fn sign_up(Path(name): Path<String>) -> Result<(), (StatusCode, String)> {
     let result = users::sign_up(name).await.map_err(users::to_http);
     result.map_err(|(code, message)| (code.try_into().expect("a valid status"), message))
 }
-// End frameworks.md
 
 #[tokio::main]
 async fn main() -> Result<(), users::Error> {
@@ -20,10 +18,8 @@ async fn main() -> Result<(), users::Error> {
 
     let locks = lockruntime::LockManager::from_env()?;
     let app = app.layer(lockruntime::web::RunToEnd::new(locks.clone()));
-    // Begin frameworks.md
     let http = axum::Server::from_tcp(listener)?.serve(app.into_make_service());
     let server = |stop| http.with_graceful_shutdown(stop);
-    // End frameworks.md
     let signal = lockruntime::web::shutdown_signal();
     let budget = std::time::Duration::from_secs(20);
     locks.serve(signal, budget, server).await?;

@@ -4,12 +4,10 @@ use axum::{Router, extract::Path, http::StatusCode, routing::post};
 use axum_0_7 as axum;
 use frameworks::users;
 
-// Begin frameworks.md
 async fn sign_up(Path(name): Path<String>) -> Result<(), (StatusCode, String)> {
     let result = users::sign_up(name).await.map_err(users::to_http);
     result.map_err(|(code, message)| (code.try_into().expect("a valid status"), message))
 }
-// End frameworks.md
 
 #[tokio::main]
 async fn main() -> Result<(), users::Error> {

@@ -11,6 +11,20 @@
 //! export LOCK_URL='redis://127.0.0.1:6379?app=shop&env=dev'
 //! ```
 //!
+//! In your own schema, follow these rules:
+//!
+//! 1. Replace the lock's errors in every response, also of a batch or a subscription, because their
+//!    `Display` has the key. The extension `SafeErrors` sends the text of a `LockProblem` instead.
+//! 2. Call `locks.install()` too, because subscriptions and data loaders run in tasks that
+//!    `RunToEnd` doesn't reach.
+//! 3. Lock a resolver that has several steps. A refusal inside it then becomes `lock-half-way`,
+//!    unless it comes from a data loader.
+//! 4. Keep `IdempotencyKeys` off this route, because GraphQL answers a refusal with 200, which that
+//!    layer would store and replay. Use `once` instead, with the tenant and the user in its key,
+//!    because a replay skips the function's checks.
+//! 5. Don't accept a mutation over a WebSocket, because a disconnect drops it midway, so that a
+//!    retry can write again.
+//!
 //! A lock's error has a `code` in its `extensions`, which only speaks of the step that needed the
 //! lock. One that ends in `lock-busy`, `lock-wait-timed-out`, `lock-unavailable` or
 //! `lock-shutting-down` says that this step didn't start, but the resolver's earlier steps and the

@@ -215,9 +215,8 @@ async fn an_outer_handler_stores_neither_an_inner_422_nor_a_503() {
 
 #[test]
 fn the_page_places_every_argument_of_the_attribute() {
-    let page = include_str!("../../../../lockruntime/src/docs/guide/key_changes.md");
-    let (_, section) = page.split_once("### Where each argument goes").unwrap();
-    let (section, _) = section.split_once("\n## ").unwrap();
+    let page = include_str!("../../../../examples/recipes/new_key_with_once.md");
+    let (_, section) = page.split_once("## Where each argument goes").unwrap();
     let source = include_str!("../../../../lockmacro/src/parse/argument.rs");
     let (_, list) = source.split_once("\narguments! {\n").unwrap();
     for line in list.lines().take_while(|line| *line != "}") {

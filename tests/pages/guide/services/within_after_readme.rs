@@ -5,12 +5,12 @@ use crate::readme::once::pay;
 
 #[tokio::main]
 pub(crate) async fn main() -> Result<(), Box<dyn std::error::Error>> {
-    // Begin within.md
+    // Begin within_beside_redis.md
     tracing_subscriber::fmt().init(); // shows the library's warnings
     let locks = lockruntime::LockManager::from_env()?;
     let db = sqlx::PgPool::connect(&std::env::var("DATABASE_URL")?).await?;
     let app = payments::routes(db)
-        // End within.md
+        // End within_beside_redis.md
         .route("/boletos/{id}/pay", axum::routing::post(pay))
         // Once a handler has its lock, it finishes even if its client disconnects.
         .layer(lockruntime::web::RunToEnd::new(locks.clone()));

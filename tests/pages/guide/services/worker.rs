@@ -99,7 +99,7 @@ async fn read_feed(db: Db, term: LeaderTerm) -> Result<(), Failure> {
 async fn handle(message: &Message) -> Result<(), Failure> {
     let outcome = apply(message).await; // sends `message.id` to the provider as its idempotency key
     // As text, a lock error from inside `apply` can't pass for an outage, which is retried forever.
-    outcome.map_err(|error| error.to_string().into())
+    outcome.map_err(|error| format!("{error:#}").into())
 }
 
 use std::panic::AssertUnwindSafe;

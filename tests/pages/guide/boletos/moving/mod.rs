@@ -14,7 +14,7 @@ use crate::LEASE;
 use crate::bank::{Bank, BankError, Charge, Receipt};
 use crate::payments::PayError;
 
-// Begin key_changes.md
+// Begin two_managers.md
 use lockruntime::LockManager;
 use std::sync::LazyLock;
 
@@ -23,7 +23,7 @@ pub static NEW_LOCKS: LazyLock<LockManager> = LazyLock::new(|| {
     // On the page: LockManager::from_url(&url).expect("NEW_LOCK_URL is valid")
     build_manager(&url).expect("NEW_LOCK_URL is valid")
 });
-// End key_changes.md
+// End two_managers.md
 
 fn build_manager(url: &str) -> Result<LockManager, lockruntime::ConfigError> {
     LockManager::builder().url(url).lease(LEASE).build()
@@ -63,13 +63,13 @@ async fn handle(
 #[tokio::main]
 pub(crate) async fn main() -> Result<(), BankError> {
     let locks = build_manager(&std::env::var("LOCK_URL")?)?;
-    // Begin key_changes.md
+    // Begin two_managers.md
     let wait = Duration::from_secs(5);
     // Instances that shared a key would wait for each other.
     let key = format!("startup:{}", std::time::UNIX_EPOCH.elapsed()?.as_nanos());
     let inner = NEW_LOCKS.lock(&key).wait(wait).run(async {});
     locks.lock(&key).wait(wait).run(inner).await??;
-    // End key_changes.md
+    // End two_managers.md
 
     let bank = Bank::new(std::env::var("BANK_URL")?, tests::timing::timeout())?;
     let app = Router::new().route("/{variant}/{version}/{id}", post(handle));
@@ -77,9 +77,9 @@ pub(crate) async fn main() -> Result<(), BankError> {
     let listener = tokio::net::TcpListener::bind(std::env::var("ADDRESS")?).await?;
     let server = |stop| axum::serve(listener, app).with_graceful_shutdown(stop);
     let budget = Duration::from_secs(20);
-    // Begin key_changes.md
+    // Begin two_managers.md
     let served = locks.serve(shutdown_signal(), budget, server).await;
     NEW_LOCKS.shutdown(budget / 3).await;
     Ok(served?)
-    // End key_changes.md
+    // End two_managers.md
 }

@@ -6,7 +6,7 @@ use super::NEW_LOCKS;
 use crate::bank::{Bank, Receipt};
 use crate::payments::PayError;
 
-// Begin key_changes.md
+// Begin new_key_with_once.md
 #[distributed_lock(
     key = "boleto:<id>",
     once = "forever",
@@ -41,7 +41,7 @@ async fn charge_slip(bank: &Bank, id: u64, cents: u64) -> Result<Receipt, PayErr
     // On the page: // The old body goes here, with its own `start_effect`.
     super::charge(bank, id, cents).await
 }
-// End key_changes.md
+// End new_key_with_once.md
 
 /// The guide's function, before and after the change.
 #[distributed_lock(
