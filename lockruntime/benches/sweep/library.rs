@@ -6,40 +6,43 @@ use lockruntime::{LockManager, distributed_lock};
 
 use crate::call::{Call, Error, Kind, Work};
 
+/// One argument, which a fingerprint covers, because the sweep also compiles against a release without `ignore`.
+struct Job<'a> {
+    id: &'a str,
+    lease: Duration,
+    work: Work,
+}
+
 macro_rules! locked {
-    ($name:ident $($effect:block)? $(, $option:ident = $value:expr)*) => {
-        #[distributed_lock(key = "key:<key>", with(key = id), lease = lease, manager = locks $(, $option = $value)*)]
-        async fn $name(
-            locks: &LockManager,
-            id: &str,
-            lease: Duration,
-            work: Work,
-        ) -> Result<(), Error> {
+    ($name:ident($job:ident) $($effect:block)? $(, $option:ident = $value:expr)*) => {
+        #[distributed_lock(key = "key:<key>", with(key = $job.id), lease = $job.lease, manager = locks $(, $option = $value)*)]
+        async fn $name(locks: &LockManager, $job: Job<'_>) -> Result<(), Error> {
             $($effect)?
-            work.await
+            $job.work.await
         }
     };
 }
 
-locked!(plain);
-locked!(reject, mode = "reject");
-locked!(wait, wait = "2s");
-locked!(unrenewed, watchdog = false);
-locked!(at_most_once { lockruntime::start_effect(); }, once = "24h", on_interrupted = "refuse");
+locked!(plain(job));
+locked!(reject(job), mode = "reject");
+locked!(wait(job), wait = "2s");
+locked!(unrenewed(job), watchdog = false);
+locked!(at_most_once(job) { lockruntime::start_effect(); }, once = "24h", on_interrupted = "refuse", fingerprint = job.id);
 
 pub(crate) async fn run(
     locks: &LockManager,
-    key: &str,
+    id: &str,
     call: Call,
     work: Work,
 ) -> Result<(), Error> {
     let lease = call.lease;
+    let job = Job { id, lease, work };
     match call.kind {
-        Kind::Plain => Box::pin(plain(locks, key, lease, work)).await,
-        Kind::Reject => Box::pin(reject(locks, key, lease, work)).await,
-        Kind::Wait => Box::pin(wait(locks, key, lease, work)).await,
-        Kind::Unrenewed => Box::pin(unrenewed(locks, key, lease, work)).await,
-        Kind::AtMostOnce => Box::pin(at_most_once(locks, key, lease, work)).await,
+        Kind::Plain => Box::pin(plain(locks, job)).await,
+        Kind::Reject => Box::pin(reject(locks, job)).await,
+        Kind::Wait => Box::pin(wait(locks, job)).await,
+        Kind::Unrenewed => Box::pin(unrenewed(locks, job)).await,
+        Kind::AtMostOnce => Box::pin(at_most_once(locks, job)).await,
     }
 }
 
