@@ -36,8 +36,9 @@ async fn main() {
     let usual = ["fsync=on", "shared_buffers=128MB"];
     let server = PostgresServer::start(&[&usual[..], &settings].concat());
     server.sql(DATABASE).run(table::CREATE);
-    loads::run(&server, is_wanted).await;
+    // The loads leave large tables, whose ANALYZE keeps a snapshot, and that slows a busy key down.
     if is_wanted("crowds") {
         crowds::run(&server).await;
     }
+    loads::run(&server, is_wanted).await;
 }
