@@ -60,9 +60,12 @@ async fn check(
     };
     let waited = clock::now().since(acquisition.since);
     let left = wait.max(reply_timeout).saturating_sub(waited);
+    // On a slow network, the answer takes as long as the lock did, and may need a new connection.
+    let if_slow = waited.saturating_mul(3).min(guard.remaining());
+    let longest = reply_timeout.saturating_mul(2).max(if_slow);
     // The check gets what is left of the call's wait. A call that got its lock at the last moment
     // still needs time for an answer.
-    let mut limit = left.clamp(reply_timeout / 2, reply_timeout.saturating_mul(2));
+    let mut limit = left.clamp(reply_timeout / 2, longest);
     if !spec.watchdog {
         // Nothing renews this lease, so most of it must be left for the function.
         limit = limit.min(guard.remaining() / 4);

@@ -160,7 +160,7 @@ async fn a_new_manager_passes_during_a_later_rewrite() {
 #[tokio::test(start_paused = true)]
 async fn a_check_that_hangs_does_not_outlast_the_calls_wait() {
     let wait = Duration::from_millis(1_500);
-    let backend = Unanswering(MemoryBackend::new());
+    let backend = Unanswering(MemoryBackend::new(), Duration::ZERO);
     let process = TestLocks::with(|builder| {
         let builder = builder.backend(backend).app("shop").environment("test");
         builder.wait(wait)
@@ -171,9 +171,22 @@ async fn a_check_that_hangs_does_not_outlast_the_calls_wait() {
     assert_eq!(start.elapsed().as_millis() / 100, wait.as_millis() / 100);
 }
 
-/// A backend whose check of durability never ends.
+#[tokio::test(start_paused = true)]
+async fn a_slow_network_gives_the_check_more_time() {
+    for (round_trip, tenths) in [(0, 20), (900, 36)] {
+        let backend = Unanswering(MemoryBackend::new(), Duration::from_millis(round_trip));
+        let process =
+            TestLocks::with(|builder| builder.backend(backend).app("shop").environment("test"));
+        let start = tokio::time::Instant::now();
+        let outcome = process.unwrap().manager().scope(pay(1)).await;
+        assert!(outcome.unwrap_err().is_retryable());
+        assert_eq!(start.elapsed().as_millis() / 100, tenths);
+    }
+}
+
+/// A backend whose check of durability never ends, and which grants a lock after this delay.
 #[derive(Debug)]
-struct Unanswering(MemoryBackend);
+struct Unanswering(MemoryBackend, Duration);
 
 impl Backend for Unanswering {
     fn capabilities(&self) -> Capabilities {
@@ -191,7 +204,12 @@ impl Backend for Unanswering {
     }
 
     fn acquire(&self, request: AcquireRequest) -> BoxFuture<AcquireReply> {
-        self.0.acquire(request)
+        let (reply, delay) = (self.0.acquire(request), self.1);
+        Box::pin(async move {
+            let reply = reply.await;
+            tokio::time::sleep(delay).await;
+            reply
+        })
     }
 
     fn heartbeat(
