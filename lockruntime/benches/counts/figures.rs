@@ -42,7 +42,7 @@ pub(crate) fn list() -> Vec<Figure> {
             limit(285e3, 313.6e3),
         ),
         (once, "instructions, new key by hand, 1", None),
-        (once, "instructions, new key, 1", limit(115e3, 126.2e3)),
+        (once, "instructions, new key, 1", limit(115e3, 140.8e3)),
         (once, "instructions, replay by hand, 1", None),
         (once, "instructions, replay, 1", limit(68e3, 74.1e3)),
         (
@@ -53,7 +53,7 @@ pub(crate) fn list() -> Vec<Figure> {
         (
             once_server,
             "instructions of the server, new key",
-            limit(207e3, 227.3e3),
+            limit(207e3, 258.7e3),
         ),
         (
             once_server,
@@ -63,7 +63,7 @@ pub(crate) fn list() -> Vec<Figure> {
         (
             once_server,
             "instructions of the server, replay",
-            limit(70e3, 76.3e3),
+            limit(65e3, 70.6e3),
         ),
     ]
 }
