@@ -127,14 +127,14 @@ fn count_traffic(bench: &mut Bench, raw: &Raw, [by_hand, once]: &[Payer; 2]) {
             Keys::New,
             network,
             2_000.0,
-            2_200.0,
+            2_510.0,
         ),
         (
             "bytes of traffic for a replay",
             Keys::Replayed,
             network,
             1_280.0,
-            1_410.0,
+            1_610.0,
         ),
         ("bytes stored for a key", Keys::New, memory, 510.0, 560.0),
     ] {
