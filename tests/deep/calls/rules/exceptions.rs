@@ -39,15 +39,15 @@ exceptions! {
     LAPSED_LEASE: "a lease that ran out before `min_hold`", up to 0.05%,
         "guarantees.md" says "before the lease runs out";
     LATE_RENEWAL: "a key that outlives `min_hold` after a shutdown", up to 0.05%,
-        "guarantees.md" says "a renewal that crossed the release";
+        "../../../.github/RARE_CASES.md" says "a renewal that crossed the release";
     MISSED_TURN: "a `wait` that ends before the heartbeat after a missed message", up to 0.05%,
         "guarantees.md" says "A waiter that misses the backend's message about its turn";
     LIST_GIVES_UP: "a list that gives up the end of its `wait`", up to 0.15%,
-        "guarantees.md" says "last 20 ms";
+        "../../../.github/RARE_CASES.md" says "last 20 ms";
     LIST_STARTS_LATE: "a list that had its keys before a shutdown", up to 0.05%,
-        "guarantees.md" says "already has all its keys";
+        "../../../.github/RARE_CASES.md" says "already has all its keys";
     REJOINS_LATE: "a `wait` that ends while a shutdown requeues its call", up to 0.05%,
-        "guarantees.md" says "it returns `Backend` instead of `WaitTimedOut`";
+        "../../../.github/RARE_CASES.md" says "it returns `Backend` instead of `WaitTimedOut`";
     UNLOGGED_MARK: "a mark without a warning", up to 0.1%,
-        "guarantees.md" says "in the instant";
+        "../../../.github/RARE_CASES.md" says "in the instant";
 }

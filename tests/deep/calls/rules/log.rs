@@ -16,9 +16,9 @@ rules! {
     DROP: "a dropped function is logged",
         "monitoring.md" says "A function without `once` that [its caller has dropped]";
     MARK: "an attempt that leaves a mark is logged",
-        "monitoring.md" says "an attempt that leaves a mark";
+        "monitoring.md" says "every attempt that leaves a mark";
     AFTER_MARK: "a call that finds a mark is logged",
-        "monitoring.md" says "a call that runs again or is refused after one";
+        "monitoring.md" says "a call that runs again or is refused after such an attempt";
     TRUE_LINE: "a line only appears after the event that it reports",
         "monitoring.md" says "The main log events are";
 }
