@@ -187,9 +187,10 @@ fn left_behind(server: &RedisServer) -> Vec<String> {
     // the longest lease of a worker, because one may have died
     let limit = timing::millis(2_000).max(timing::presence() * 2) + timing::millis(1_000);
     let start = Instant::now();
-    // results and marks stay on purpose
-    let of_once = |key: &String| {
-        key.contains(payments::KEYS) && [":d", ":m"].iter().any(|end| key.ends_with(end))
+    // results and marks stay on purpose, and labels as long as their marks
+    let of_once = |key: &String| match key.strip_suffix(":f") {
+        Some(queue) => raw.has(&format!("{queue}:m")),
+        None => key.contains(payments::KEYS) && [":d", ":m"].iter().any(|end| key.ends_with(end)),
     };
     let locks = || {
         tidy::left_behind(&raw)
