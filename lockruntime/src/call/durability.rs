@@ -17,6 +17,7 @@ use crate::guard::{HeldLock, LockGuard};
 use crate::options::{Mode, OnInterrupted};
 use crate::os::clock;
 use crate::stored::OnceCall;
+use crate::timing::Timing;
 use crate::watchdog::Watchdog;
 
 pub(super) fn is_needed(spec: &CallSpec) -> bool {
@@ -60,8 +61,10 @@ async fn check(
     };
     let waited = clock::now().since(acquisition.since);
     let left = wait.max(reply_timeout).saturating_sub(waited);
-    // On a slow network, the answer takes as long as the lock did, and may need a new connection.
-    let if_slow = waited.saturating_mul(3).min(guard.remaining());
+    // On a slow network, the answer takes as long as the lock's reply did, and may need a new
+    // connection. A lease counts from its request, so its used part excludes the time in the queue.
+    let round_trip = Timing::usable(spec.lease).saturating_sub(guard.remaining());
+    let if_slow = round_trip.saturating_mul(3).min(guard.remaining());
     let longest = reply_timeout.saturating_mul(2).max(if_slow);
     // The check gets what is left of the call's wait. A call that got its lock at the last moment
     // still needs time for an answer.

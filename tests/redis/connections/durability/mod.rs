@@ -184,6 +184,22 @@ async fn a_slow_network_gives_the_check_more_time() {
     }
 }
 
+#[tokio::test(start_paused = true)]
+async fn time_in_the_queue_gives_the_check_no_more_time() {
+    let backend = Unanswering(MemoryBackend::new(), Duration::ZERO);
+    let process =
+        TestLocks::with(|builder| builder.backend(backend).app("shop").environment("test"));
+    let process = process.unwrap();
+    let start = tokio::time::Instant::now();
+    let outcomes = join_all((0..5).map(|_| process.manager().scope(pay(1)))).await;
+    assert!(
+        outcomes
+            .into_iter()
+            .all(|it| it.unwrap_err().is_retryable())
+    );
+    assert_eq!(start.elapsed().as_secs(), 5 * 2);
+}
+
 /// A backend whose check of durability never ends, and which grants a lock after this delay.
 #[derive(Debug)]
 struct Unanswering(MemoryBackend, Duration);
