@@ -50,6 +50,16 @@ impl Recording {
         in_redis.chain(Self::in_postgres())
     }
 
+    /// The recordings that have this command.
+    pub(crate) fn with(command: &str) -> impl Iterator<Item = Self> {
+        let has_command =
+            move |folder: &String| read(folder, "commands").lines().any(|it| it == command);
+        let in_redis = find_folders("").filter(has_command);
+        let in_postgres = find_folders("/postgres").filter(has_command);
+        let in_redis = in_redis.map(|release| Self::in_redis(&release));
+        in_redis.chain(in_postgres.map(|folder| Self::upgrade(&folder)))
+    }
+
     pub(crate) fn in_redis(release: &str) -> Self {
         let server = RedisServer::start_durable();
         restore_keys(&server, &read(release, "keys.jsonl"));
@@ -58,11 +68,13 @@ impl Recording {
 
     /// Each release's rows, with today's migrations on top.
     pub(crate) fn in_postgres() -> impl Iterator<Item = Self> {
-        find_folders("/postgres").map(|folder| {
-            let database = restore_rows(&read(&folder, "rows.jsonl"));
-            database.upgrade();
-            Self::new(&folder, ", upgraded", Storage::new(None, Some(database)))
-        })
+        find_folders("/postgres").map(|folder| Self::upgrade(&folder))
+    }
+
+    fn upgrade(folder: &str) -> Self {
+        let database = restore_rows(&read(folder, "rows.jsonl"));
+        database.upgrade();
+        Self::new(folder, ", upgraded", Storage::new(None, Some(database)))
     }
 
     /// A database that only has a released `within.sql`: as it is, after today's file, and
@@ -178,6 +190,10 @@ fn restore_rows(lines: &str) -> Database {
          UPDATE results SET until = until + {age}, expires = expires + {age};
          UPDATE marks SET expires = expires + {age}"
     ));
+    if migrations.len() >= 5 {
+        let shift = format!("UPDATE lockruntime.locks SET crowd_until = crowd_until + {age}");
+        database.sql().run(&shift);
+    }
     database
 }
 

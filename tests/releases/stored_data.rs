@@ -1,11 +1,15 @@
 //! Today's version opens what the releases have stored.
 
+use std::time::Duration;
+
 use lockruntime::Sharing;
 use lockruntime::backend::LockState;
 use tests::RedisServer;
 
 use crate::process::Peer;
 use crate::recording::Recording;
+
+const FIRST_OF_A_CROWD: &str = "hold reader-1 read crowd";
 
 #[tokio::test]
 async fn held_locks_stay_held_and_show_their_holders() {
@@ -44,8 +48,30 @@ async fn held_locks_stay_held_and_show_their_holders() {
         let listed = locks.list("boleto:*").await.unwrap().locks;
         let is_held = |state: &LockState| matches!(state, LockState::Held(_));
         let held = listed.iter().filter(|lock| is_held(&lock.state));
-        assert_eq!(held.count(), 5, "{release}: {listed:?}");
+        let has_crowd = answers.contains_key(FIRST_OF_A_CROWD);
+        assert_eq!(
+            held.count(),
+            5 + usize::from(has_crowd),
+            "{release}: {listed:?}"
+        );
     }
+}
+
+/// PostgreSQL keeps the number of so many holders in their key's row.
+#[tokio::test]
+async fn a_stored_crowd_admits_a_reader_and_keeps_a_writer_out() {
+    let mut opened = 0;
+    for Recording { name, storage, .. } in Recording::with(FIRST_OF_A_CROWD) {
+        let mut today = Peer::today(&storage);
+        today.token("hold a read crowd");
+        let snapshot = storage.manager().snapshot("boleto:crowd").await.unwrap();
+        let holders = snapshot.held.iter().chain(&snapshot.other_holders);
+        assert_eq!(holders.count(), 19, "{name}");
+        today.release("a");
+        assert_eq!(today.ask("try crowd"), "busy", "{name}");
+        opened += 1;
+    }
+    assert_eq!(opened, 2);
 }
 
 #[test]
@@ -106,7 +132,9 @@ fn stored_results_and_responses_are_replayed() {
     });
     assert_eq!(
         replayed.collect::<Vec<_>>(),
-        [0, 16, 16, 18, 18, 16, 16, 18, 21, 18, 23, 23, 19, 23]
+        [
+            0, 16, 16, 19, 18, 18, 16, 16, 18, 21, 18, 24, 23, 23, 19, 23
+        ]
     );
 }
 
@@ -150,8 +178,29 @@ fn stored_marks_of_dropped_calls_and_of_a_dead_process_are_found() {
     });
     assert_eq!(
         found.collect::<Vec<_>>(),
-        [0, 2, 2, 2, 2, 0, 2, 2, 4, 4, 4, 4, 4, 4]
+        [0, 2, 2, 2, 2, 2, 0, 2, 2, 4, 4, 4, 4, 4, 4, 4]
     );
+}
+
+#[tokio::test]
+async fn a_stored_label_keeps_its_start_its_ttl_and_its_fingerprint() {
+    let mut opened = 0;
+    for Recording { name, storage, .. } in Recording::with("time-out labelled 100") {
+        let mut today = Peer::today(&storage);
+        for (id, is_forever) in [("labelled", false), ("labelled-forever", true)] {
+            let (locks, key) = (storage.manager(), format!("order:{id}"));
+            let mark = locks.list_interrupted(&key).await.unwrap().keys.remove(0);
+            assert!(mark.started.is_some(), "{name} {id}");
+            let fifty_years = Duration::from_secs(50 * 365 * 24 * 60 * 60);
+            assert_eq!(mark.remaining > fifty_years, is_forever, "{name} {id}");
+            let other = today.ask(&format!("once guard {id} 200"));
+            assert_eq!(other["value"], "other request", "{name} {id}");
+            let same = today.ask(&format!("once guard {id} 100"));
+            assert_eq!(same["ran"], true, "{name} {id}");
+        }
+        opened += 1;
+    }
+    assert_eq!(opened, 2);
 }
 
 #[test]
@@ -168,7 +217,7 @@ fn a_stored_claim_blocks_its_key_and_the_other_rows_of_within_do_not() {
         today.release("a");
         storage.ledger()
     });
-    assert_eq!(opened.collect::<Vec<_>>(), [["locked", "removed-claim"]; 4]);
+    assert_eq!(opened.collect::<Vec<_>>(), [["locked", "removed-claim"]; 5]);
 }
 
 #[test]

@@ -10,8 +10,12 @@ mod once;
 mod transaction;
 mod within;
 
+use std::time::Duration;
+
 use lockruntime::LockManager;
 use tokio::io::{AsyncBufReadExt, BufReader};
+
+use crate::once::DAY;
 
 #[tokio::main(flavor = "current_thread")]
 #[expect(clippy::print_stdout, reason = "the answers are the program's output")]
@@ -36,7 +40,10 @@ async fn main() {
             ["begin", api, id] => attempts.begin(api, id).await,
             ["drop", id] => attempts.interrupt(id).await,
             ["retry", api, id, on_interrupted] => attempts.retry(api, id, on_interrupted).await,
-            ["time-out", id, amount] => marks::time_out(&manager, id, amount).await,
+            ["time-out", id, amount] => marks::time_out(&manager, id, amount, DAY).await,
+            ["time-out", id, amount, "forever"] => {
+                marks::time_out(&manager, id, amount, Duration::MAX).await
+            }
             ["marked"] => marks::list(&manager).await,
             ["forget", id] => marks::forget(&manager, id).await,
             ["migrate", url] => transaction::migrate(url).await,

@@ -87,9 +87,14 @@ impl Attempts {
 }
 
 /// Makes an attempt whose bank doesn't answer. `once guard ID AMOUNT` retries it.
-pub(crate) async fn time_out(manager: &LockManager, id: &str, amount: &str) -> Value {
+pub(crate) async fn time_out(
+    manager: &LockManager,
+    id: &str,
+    amount: &str,
+    ttl: Duration,
+) -> Value {
     let key = format!("order:{id}");
-    let once = manager.lock(&key).once(DAY).fingerprint(amount);
+    let once = manager.lock(&key).once(ttl).fingerprint(amount);
     let charge = async {
         lockruntime::start_effect();
         Err::<bool, _>("timed out")

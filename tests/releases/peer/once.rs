@@ -107,11 +107,12 @@ pub(crate) async fn pay(manager: &LockManager, api: &str, id: &str, amount: &str
             Ok(None)
         }
         "ambiguous" => ambiguous(id).await.map(|_| None),
-        "guard" => {
+        "guard" | "forever" => {
             let key = format!("order:{id}");
+            let ttl = if api == "forever" { Duration::MAX } else { DAY };
             let once = manager
                 .lock(&key)
-                .once(DAY)
+                .once(ttl)
                 .on_interrupted(lockruntime::OnInterrupted::Run);
             let charge = async { Ok::<_, LockError>(charge(number)) };
             let done = once.fingerprint(amount).run(charge).await;
