@@ -33,6 +33,7 @@ mod drain;
 mod durability;
 mod exit;
 mod key_queue;
+mod lanes;
 mod loss_line;
 mod shared;
 #[cfg(test)]

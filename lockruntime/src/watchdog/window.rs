@@ -4,20 +4,23 @@
 //! window one request smaller than what is under way, and the backlog waits in this process instead.
 //! Replies in time make it larger again.
 //!
-//! Requests get their permits in the order of their calls. A caller with a connection of its own bypasses the window, but only while the
-//! window has room. Otherwise new calls would overtake the waiting ones for as long as the server is busy.
+//! Requests get their permits in the order of their calls, except that other keys pass a crowd for one key (`lanes.rs`). A caller with a
+//! connection of its own bypasses the window, but only while the window has room. Otherwise new calls would overtake the waiting ones for as
+//! long as the server is busy.
 //!
 //! Large results also need room, in bytes. A full window of them would fill a slow network for seconds, and renewals would wait behind them.
 //!
 //! A request can be dropped at any point, because dropping a permit returns it to the window.
 
 use std::pin::pin;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::task::coop::unconstrained;
 
+use super::lanes::Lanes;
 use crate::backend::{BackendError, BackendErrorKind, BoxFuture};
 use crate::os::clock::{self, Moment};
 use crate::timing::{SLOW_ROUND_TRIP, transfer_time};
@@ -97,6 +100,7 @@ impl Drop for DirectPermit<'_> {
 
 pub(super) struct Window {
     permits: Semaphore,
+    lanes: Lanes,
     room: Semaphore,
     size: AtomicUsize,
     largest: AtomicUsize,
@@ -121,6 +125,7 @@ impl Window {
     fn new() -> Self {
         Self {
             permits: Semaphore::new(LARGEST),
+            lanes: Lanes::default(),
             room: Semaphore::new(ROOM as usize),
             size: AtomicUsize::new(LARGEST),
             largest: AtomicUsize::new(LARGEST),
@@ -157,17 +162,24 @@ impl Window {
         Some(self.permit(now + limit))
     }
 
-    /// Waits for a permit, in the order of the calls. Fails if no request got a reply for as long as the lease.
+    /// Waits for a permit for this lock's `record`. Fails if no request got a reply for as long as the lease.
     pub(super) async fn enter(
         &self,
+        record: &Arc<str>,
         limit: Duration,
         lease: Duration,
     ) -> Result<WindowPermit<'_>, BackendError> {
         if let Some(permit) = self.try_enter(clock::now(), limit) {
             return Ok(permit);
         }
+        // The front can take a whole window's permits, so none is left for a later call of this key.
+        let width = self.largest.load(Ordering::Relaxed);
+        let place = self.lanes.join(record, width);
         // unconstrained, because a future that has used up tokio's budget would join the semaphore's queue later, and in another order
-        let mut permit = pin!(unconstrained(self.permits.acquire()));
+        let mut permit = pin!(unconstrained(async {
+            let _front = place.reach_front().await;
+            self.permits.acquire().await
+        }));
         loop {
             if let Some(Ok(permit)) = clock::within(lease, &mut permit).await {
                 permit.forget();
@@ -184,11 +196,12 @@ impl Window {
     /// Sends a request when there is a permit, see [`enter`](Self::enter). Returns when it was sent, or `due` if it wasn't, and the reply.
     pub(super) async fn send<T>(
         &self,
+        record: &Arc<str>,
         due: Moment,
         (limit, lease): (Duration, Duration),
         call: impl FnOnce() -> BoxFuture<Result<T, BackendError>>,
     ) -> (Moment, Result<T, BackendError>) {
-        match self.enter(limit, lease).await {
+        match self.enter(record, limit, lease).await {
             Ok(_permit) => {
                 let sent = clock::now();
                 let reply = call().await;
@@ -334,9 +347,9 @@ mod tests {
         let window = Window::new();
         let now = clock::now();
         let permits: Vec<_> = std::iter::from_fn(|| window.try_enter(now, LIMIT)).collect();
-        let error = window.enter(LIMIT, LIMIT).await.err().unwrap();
+        let error = window.enter(&"a".into(), LIMIT, LIMIT).await.err().unwrap();
         assert_eq!(error.kind(), BackendErrorKind::Timeout);
         drop(permits);
-        assert!(window.enter(LIMIT, LIMIT).await.is_ok());
+        assert!(window.enter(&"a".into(), LIMIT, LIMIT).await.is_ok());
     }
 }

@@ -9,7 +9,9 @@ use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use futures_util::FutureExt;
+use futures_util::future::join_all;
 use lockruntime::backend::memory::MemoryBackend;
+use lockruntime::testing::TestLocks;
 use lockruntime::{Event, LockManager, LossReason};
 use rand::RngExt;
 use tests::calls::patient;
@@ -21,6 +23,7 @@ use tests::register::Register;
 use tests::server::{Raw, Seen, Settings};
 use tests::{RedisServer, check, tidy, timing, wire};
 use tokio::task::JoinSet;
+use tokio::task::coop::unconstrained;
 
 use super::HOLDER;
 
@@ -491,4 +494,26 @@ async fn the_watchdog_runs_its_timers_while_all_calls_fail_at_once() {
     }
     let outcomes = timing::soon("the backend recovers", calls.join_all()).await;
     assert!(outcomes.iter().all(Result::is_ok));
+}
+
+/// Every request takes 100 ms, so the crowd needs several seconds, while a single attempt has one.
+#[tokio::test(start_paused = true)]
+async fn a_crowd_for_one_key_keeps_its_order_and_fails_no_call_for_another() {
+    let process = TestLocks::new();
+    process.slow_down(Duration::from_millis(100));
+    let locks = process.manager();
+    let crowd = (0..3_000).map(|_| locks.lock("doc").read().acquire());
+    let mut crowd = pin!(unconstrained(join_all(crowd)));
+    assert!((&mut crowd).now_or_never().is_none());
+    let other = async || {
+        let guard = locks.lock("other").try_acquire().await.unwrap();
+        guard.release().await.unwrap();
+    };
+    let (guards, ()) = tokio::join!(crowd, other());
+    let guards: Vec<_> = guards.into_iter().map(Result::unwrap).collect();
+    // The delay reorders the 128 requests that are under way together, but no others.
+    let mut pairs = guards.iter().zip(guards.iter().skip(2 * 128));
+    assert!(pairs.all(|(early, late)| early.fencing_token() < late.fencing_token()));
+    drop(guards);
+    other().await;
 }

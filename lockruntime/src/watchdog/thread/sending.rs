@@ -49,7 +49,7 @@ impl Thread {
                 };
                 let window = windows.of(part);
                 let keeps_serving = window.keeps_serving();
-                let permit = window.enter(valid, lease).await;
+                let permit = window.enter(&acquisition.spec.record, valid, lease).await;
                 let begun = if permit.is_ok() { clock::now() } else { sent };
                 let backlog = if keeps_serving() {
                     begun.since(sent)
@@ -120,7 +120,9 @@ impl Thread {
                     backend.release(request)
                 };
                 let limits = (timing.request_timeout(lease) + transfer, lease);
-                let (begun, reply) = window.send(sent, limits, call).await;
+                let (begun, reply) = window
+                    .send(&acquisition.spec.record, sent, limits, call)
+                    .await;
                 Some(Message::Reply(
                     acquisition,
                     Input::ReleaseReply(reply),
@@ -132,7 +134,9 @@ impl Thread {
                 let window = shared.releasing.of(part);
                 let call = || backend.withdraw(shared.withdraw_request(&acquisition, &timing));
                 let limits = (timing.request_timeout(lease), lease);
-                let (begun, reply) = window.send(sent, limits, call).await;
+                let (begun, reply) = window
+                    .send(&acquisition.spec.record, sent, limits, call)
+                    .await;
                 Some(Message::Reply(
                     acquisition,
                     Input::WithdrawReply(reply),
