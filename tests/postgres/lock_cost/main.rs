@@ -3,6 +3,7 @@
 
 #![expect(clippy::print_stdout, reason = "the program prints its tables")]
 
+mod backup;
 mod crowds;
 // The kit's proxies use tokio's timers, which would add at least a millisecond in each direction.
 #[path = "../payment/delay.rs"]
@@ -34,11 +35,16 @@ async fn main() {
     let (settings, words): (Vec<_>, Vec<_>) = arguments.partition(|it| it.contains('='));
     let is_wanted = |name: &str| words.is_empty() || words.iter().any(|word| name.contains(word));
     let usual = ["fsync=on", "shared_buffers=128MB"];
-    let server = PostgresServer::start(&[&usual[..], &settings].concat());
+    let settings = [&usual[..], &settings].concat();
+    let server = PostgresServer::start(&settings);
     server.sql(DATABASE).run(table::CREATE);
     // The loads leave large tables, whose ANALYZE keeps a snapshot, and that slows a busy key down.
     if is_wanted("crowds") {
         crowds::run(&server).await;
+    }
+    if is_wanted("backup") {
+        // It has its own server, because its dead rows would slow the loads down.
+        backup::run(&PostgresServer::start(&settings)).await;
     }
     loads::run(&server, is_wanted).await;
 }
