@@ -34,12 +34,12 @@ impl Goal {
         }
     }
 
-    /// A goal for a ratio of times, of which more is better. It fails at half of `today`, its value in `results.md`.
+    /// A goal for a ratio of times, of which more is better. It fails at half of `today`, its value in a full run.
     pub(crate) fn speed(goal: f64, today: f64) -> Self {
         Self::at_least(goal, today / 2.0)
     }
 
-    /// A goal for a ratio of times, of which less is better. It fails at twice `today`, its value in `results.md`.
+    /// A goal for a ratio of times, of which less is better. It fails at twice `today`, its value in a full run.
     pub(crate) fn cost(goal: f64, today: f64) -> Self {
         Self::at_most(goal, today * 2.0)
     }
