@@ -43,6 +43,12 @@ struct Row {
     row: Value,
 }
 
+impl Row {
+    fn is_migration(&self) -> bool {
+        self.table == "migrations"
+    }
+}
+
 impl Recording {
     /// All recordings: those of Redis, and then those of PostgreSQL.
     pub(crate) fn all() -> impl Iterator<Item = Self> {
@@ -71,10 +77,12 @@ impl Recording {
         find_folders("/postgres").flat_map(Self::upgrade)
     }
 
-    /// Without and with the optional migration 6.
+    /// With the optional migration 6, and without it unless the recording has it.
     fn upgrade(folder: String) -> impl Iterator<Item = Self> {
-        [5, MIGRATIONS.len()].into_iter().map(move |last| {
-            let database = restore_rows(&read(&folder, "rows.jsonl"));
+        let rows = read(&folder, "rows.jsonl");
+        let recorded = parse_rows(&rows).filter(Row::is_migration).count();
+        (recorded.max(5)..=MIGRATIONS.len()).map(move |last| {
+            let database = restore_rows(&rows);
             database.upgrade(last);
             let state = format!(", upgraded to {last}");
             Self::new(&folder, &state, Storage::new(None, Some(database)))
@@ -181,8 +189,7 @@ fn parse_rows(lines: &str) -> impl Iterator<Item = Row> {
 
 /// Creates a database with the recorded migrations and rows. All times go on from now.
 fn restore_rows(lines: &str) -> Database {
-    let (migrations, rows): (Vec<Row>, _) =
-        parse_rows(lines).partition(|row| row.table == "migrations");
+    let (migrations, rows): (Vec<Row>, _) = parse_rows(lines).partition(Row::is_migration);
     let database = Database::at(migrations.len());
     let age = insert_rows(&database, &rows);
     // the queue's few seconds could pass before a busy machine looks at it

@@ -4,7 +4,9 @@ use std::time::Duration;
 
 use lockruntime::Sharing;
 use lockruntime::backend::LockState;
+use serde_json::json;
 use tests::RedisServer;
+use tests::lockctl::lockctl;
 
 use crate::process::Peer;
 use crate::recording::Recording;
@@ -35,7 +37,7 @@ async fn held_locks_stay_held_and_show_their_holders() {
             let mut tokens: Vec<_> = holders().map(|held| held.token.get()).collect();
             tokens.sort_unstable();
             let given: Vec<_> = commands.iter().map(|command| &answers[*command]).collect();
-            assert_eq!(serde_json::json!(tokens), serde_json::json!(given));
+            assert_eq!(json!(tokens), json!(given));
             for held in holders() {
                 assert_eq!(held.sharing, sharing, "{release} {id}");
                 assert_eq!(
@@ -71,7 +73,7 @@ async fn a_stored_crowd_admits_a_reader_and_keeps_a_writer_out() {
         assert_eq!(today.ask("try crowd"), "busy", "{name}");
         opened += 1;
     }
-    assert_eq!(opened, 3);
+    assert_eq!(opened, 5);
 }
 
 #[test]
@@ -133,10 +135,50 @@ fn stored_results_and_responses_are_replayed() {
     assert_eq!(
         replayed.collect::<Vec<_>>(),
         [
-            0, 16, 16, 19, 18, 18, 16, 16, 18, 21, 21, 18, 18, 24, 24, 23, 23, 23, 23, 19, 19, 23,
-            23
+            0, 16, 16, 19, 18, 18, 16, 21, 16, 18, 21, 21, 18, 18, 24, 24, 23, 23, 23, 23, 26, 19,
+            19, 23, 23
         ]
     );
+}
+
+#[tokio::test]
+async fn a_stored_result_keeps_its_extra_and_its_ten_years() {
+    let mut opened = 0;
+    for Recording { name, storage, .. } in Recording::with("once euros euros 100") {
+        let mut today = Peer::today(&storage);
+        for command in ["once dollars euros 100", "once euros dollars 100"] {
+            let refused = json!({ "ran": false, "value": "other request" });
+            assert_eq!(today.ask(command), refused, "{name}: {command}");
+        }
+        let ttl = storage.manager().stored_result("order:euros").await;
+        assert_eq!(ttl.unwrap().unwrap().as_secs() / 86_400, 3_652, "{name}");
+        opened += 1;
+    }
+    assert_eq!(opened, 2);
+}
+
+#[test]
+fn an_erased_value_stays_erased_and_a_forgotten_result_is_paid_again_once() {
+    let opened = Recording::with("erase erased").map(|recording| {
+        let mut today = Peer::today(&recording.storage);
+        let erased = today.ask("once function erased 100");
+        assert_eq!(erased, recording.answers["erase erased"]);
+        assert_eq!(erased["value"]["payee"], "");
+        let pay = "once function undone 100";
+        Peer::today(&recording.storage).assert_replays(pay, &today.ask(pay));
+    });
+    assert_eq!(opened.count(), 2);
+}
+
+#[test]
+fn results_that_were_stored_with_migration_6_keep_their_keys_without_their_locks() {
+    let opened = Recording::with("erase erased").filter_map(|Recording { storage, .. }| {
+        let database = storage.database.as_ref()?;
+        database.sql().run("DELETE FROM lockruntime.locks");
+        let output = lockctl(&storage.url(), &["results", "order:e*", "--json"]);
+        Some((output.code, output.json()["count"].take()))
+    });
+    assert_eq!(opened.collect::<Vec<_>>(), [(0, json!(2))]);
 }
 
 #[test]
@@ -180,7 +222,7 @@ fn stored_marks_of_dropped_calls_and_of_a_dead_process_are_found() {
     assert_eq!(
         found.collect::<Vec<_>>(),
         [
-            0, 2, 2, 2, 2, 2, 0, 2, 2, 4, 4, 4, 4, 4, 4, 4, 4, 4, 4, 4, 4, 4, 4
+            0, 2, 2, 2, 2, 2, 0, 2, 2, 2, 4, 4, 4, 4, 4, 4, 4, 4, 4, 4, 4, 4, 4, 4, 4
         ]
     );
 }
@@ -203,7 +245,7 @@ async fn a_stored_label_keeps_its_start_its_ttl_and_its_fingerprint() {
         }
         opened += 1;
     }
-    assert_eq!(opened, 3);
+    assert_eq!(opened, 5);
 }
 
 #[test]
@@ -222,7 +264,7 @@ fn a_stored_claim_blocks_its_key_and_the_other_rows_of_within_do_not() {
     });
     assert_eq!(
         opened.collect::<Vec<_>>(),
-        [["locked", "removed-claim"]; 10]
+        [["locked", "removed-claim"]; 11]
     );
 }
 

@@ -4,6 +4,8 @@
 //! releasing its locks, like a process that crashes.
 
 mod http;
+#[cfg(feature = "unreleased")]
+mod lasting;
 mod locks;
 mod marks;
 mod once;
@@ -46,6 +48,10 @@ async fn main() {
             }
             ["marked"] => marks::list(&manager).await,
             ["forget", id] => marks::forget(&manager, id).await,
+            #[cfg(feature = "unreleased")]
+            ["erase", id] => lasting::erase(&manager, id).await,
+            #[cfg(feature = "unreleased")]
+            ["undo", id] => lasting::undo(&manager, id).await,
             ["migrate", url] => transaction::migrate(url).await,
             ["try-within", id] => within::try_lock(&manager, id).await,
             ["claim", id, ending] => within::claim(&manager, id, ending).await,

@@ -19,7 +19,7 @@ pub(crate) struct Receipt {
     amount: u64,
     /// Differs between processes, so a receipt that was made again isn't equal to the first.
     process: u32,
-    payee: String,
+    pub(crate) payee: String,
     rate: f64,
     note: Option<String>,
     fees: BTreeMap<String, Vec<i64>>,
@@ -107,6 +107,11 @@ pub(crate) async fn pay(manager: &LockManager, api: &str, id: &str, amount: &str
         "function" => function(id, number).await.map(Some),
         "values" => values(id, number).await.map(Some),
         "bare" => without_fingerprint(id).await.map(Some),
+        #[cfg(feature = "unreleased")]
+        "dollars" | "euros" => {
+            let currency = (api == "euros").then_some("EUR");
+            crate::lasting::pay_in(id, number, currency).await.map(Some)
+        }
         "method" => Payment.execute(id, number).await.map(Some),
         "job" => {
             job(id).await;
