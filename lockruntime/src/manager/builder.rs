@@ -304,7 +304,8 @@ impl LockManagerBuilder {
     /// With `false`, requests go through the watchdog thread, which costs two thread switches per
     /// request. When the latency to Redis is low, those make up more than half of the locking
     /// overhead. Calls with `permits` or `access = "read"` always go through the watchdog thread.
-    /// So do calls with `once`, except for a new key, a replay, and a result of at most 8 KiB.
+    /// So do calls with `once`, except for a new key, a replay, and a result of at most 8 KiB. After
+    /// a larger result, all of the manager's calls with `once` do, until one has a small result.
     ///
     /// With either setting, the watchdog thread renews leases and releases the locks of dropped
     /// calls.
