@@ -34,6 +34,7 @@ mod report;
 mod safety;
 mod statistics;
 mod uncontended;
+mod values;
 #[path = "../work/mod.rs"]
 mod work;
 
@@ -46,10 +47,11 @@ use report::{Goal, Report};
 /// A part of the run: its name, whether it needs the peers, and its function.
 struct Section(&'static str, bool, fn(&mut Bench));
 
-const SECTIONS: [Section; 19] = [
+const SECTIONS: [Section; 20] = [
     Section("uncontended", true, uncontended::run),
     Section("tls", true, uncontended::over_tls),
     Section("once", false, once::run),
+    Section("values", false, values::run),
     Section("handoff", true, handoff::run),
     Section("processes", true, processes::run),
     Section("commands", true, commands::run),
@@ -69,7 +71,13 @@ const SECTIONS: [Section; 19] = [
 ];
 
 /// These have no gate, or only repeat `renewing_10k` with another size.
-const NOT_IN_A_SHORT_RUN: [&str; 4] = ["memory", "overload", "renewing_1k", "renewing_100k"];
+const NOT_IN_A_SHORT_RUN: [&str; 5] = [
+    "values",
+    "memory",
+    "overload",
+    "renewing_1k",
+    "renewing_100k",
+];
 
 fn main() -> ExitCode {
     let words: Vec<String> = std::env::args().skip(1).collect();

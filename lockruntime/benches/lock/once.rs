@@ -11,7 +11,7 @@ use tokio::task::JoinSet;
 use crate::bench::Bench;
 use crate::payer::{Keys, Payer};
 use crate::report::Goal;
-use crate::statistics::median;
+use crate::statistics::{median, quartiles};
 use crate::work::count;
 
 const KEYS: [(Keys, &str); 2] = [(Keys::New, "new keys"), (Keys::Replayed, "replays")];
@@ -77,19 +77,20 @@ fn compare_speed(
         let mut rounds: Vec<_> = (0..=bench.windows(21)).map(round).collect();
         // The first round is a warm-up.
         rounds.remove(0);
-        let ratio = median(
-            rounds
-                .iter()
-                .map(|(ours, baseline)| ours / baseline)
-                .collect(),
-        );
+        let ratios: Vec<_> = rounds
+            .iter()
+            .map(|(ours, baseline)| ours / baseline)
+            .collect();
         let baseline = median(rounds.iter().map(|(_, baseline)| *baseline).collect());
         let what = format!("once, {load}");
-        let detail = format!("{baseline:.0} calls a second by hand");
+        let detail = format!(
+            "{}; {baseline:.0} calls a second by hand",
+            quartiles(&ratios)
+        );
         let goal = Some(Goal::speed(published.max(0.5), published));
         bench
             .report
-            .row(&what, name, ratio, "x by hand", detail, goal);
+            .row(&what, name, median(ratios), "x by hand", detail, goal);
     }
 }
 

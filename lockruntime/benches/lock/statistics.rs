@@ -13,6 +13,12 @@ pub(crate) fn at(mut numbers: Vec<f64>, percent: usize) -> f64 {
     numbers.get(index).copied().unwrap_or(f64::NAN)
 }
 
+/// The range of the middle half, as text.
+pub(crate) fn quartiles(numbers: &[f64]) -> String {
+    let [low, high] = [25, 75].map(|percent| at(numbers.to_vec(), percent));
+    format!("quartiles {low:.2} to {high:.2}")
+}
+
 /// Jain's fairness index. It is 1 if all shares are equal.
 pub(crate) fn jain(shares: &[f64]) -> f64 {
     let (sum, squares): (f64, f64) = (

@@ -10,7 +10,7 @@ use tests::server::{ClientCertificate, Settings};
 use crate::bench::Bench;
 use crate::field::{FLOOR, Field, Windows, number};
 use crate::report::Goal;
-use crate::statistics::median;
+use crate::statistics::{median, quartiles};
 use crate::work::{Answer, Work};
 
 /// The numbers of tasks, and their names.
@@ -156,14 +156,14 @@ fn against(
 ) {
     let [own, theirs] = ["attribute", peer].map(|name| windows.of(name, &speed));
     if !theirs.is_empty() {
-        let ratio = median(
-            own.iter()
-                .zip(theirs)
-                .map(|(own, theirs)| own / theirs)
-                .collect(),
-        );
+        let ratios: Vec<_> = own
+            .iter()
+            .zip(theirs)
+            .map(|(own, theirs)| own / theirs)
+            .collect();
+        let detail = quartiles(&ratios);
         let what = format!("{what}, against {peer}");
-        (bench.report).row(&what, "attribute", ratio, "x", String::new(), Some(goal));
+        (bench.report).row(&what, "attribute", median(ratios), "x", detail, Some(goal));
     }
 }
 
@@ -188,10 +188,14 @@ fn rows(
     let floor = windows.of(FLOOR, &speed);
     for name in windows.names() {
         let own = windows.of(name, &speed);
-        let ratios = own.iter().zip(&floor).map(|(own, floor)| own / floor);
+        let ratios: Vec<_> = own
+            .iter()
+            .zip(&floor)
+            .map(|(own, floor)| own / floor)
+            .collect();
         let goal = goal.filter(|_| name == "attribute");
-        let detail = format!("{:.1} us a pair", 1e6 / median(own.clone()));
-        let ratio = median(ratios.collect());
+        let detail = format!("{}; {:.1} us a pair", quartiles(&ratios), 1e6 / median(own));
+        let ratio = median(ratios);
         bench.report.row(what, name, ratio, "x raw", detail, goal);
     }
 }
