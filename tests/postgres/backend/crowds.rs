@@ -87,6 +87,7 @@ async fn permits_hold_beside_the_functions_of_the_older_migrations() {
     let (url, mut sql) = database("crowd_reverted");
     let locks = manager(&url);
     let mut held = take_rest(&locks).await;
+    assert_eq!(held.len(), 40);
     release_all(held.drain(..3)).await;
     for migration in &MIGRATIONS[1..4] {
         sql.run(migration.sql);
@@ -110,6 +111,8 @@ async fn a_permit_of_a_crowd_is_free_after_its_min_hold() {
         .unwrap();
     // Otherwise it would release the permit again when that time is over.
     other.shutdown(timing::timeout()).await;
+    // A request reads a few holders itself, so move this one behind them.
+    sql.run("UPDATE lockruntime.holders SET ticket = repeat('f', 32) WHERE until = (SELECT min(until) FROM lockruntime.holders)");
     sql.until("(SELECT count(*) FROM lockruntime.holders WHERE until > lockruntime.clock()) = 39");
     assert_eq!(take_rest(&locks).await.len(), 1);
 }

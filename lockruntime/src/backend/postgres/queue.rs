@@ -299,6 +299,16 @@ mod tests {
     }
 
     #[test]
+    fn a_new_request_does_not_gather_behind_a_stuck_statement() {
+        let (mut queue, _stuck) = queue(&[(Kind::Acquire, 1), (Kind::Acquire, 2)]);
+        assert_eq!(queue.take(false, NOW).len(), 2);
+        let now = NOW + GATHERING;
+        let _new = push(&mut queue, &[(Kind::Acquire, 3)]);
+        queue.lines[Kind::Acquire.line()][0].queued = now;
+        assert_eq!(queue.take(false, now).len(), 1);
+    }
+
+    #[test]
     fn a_release_that_has_gathered_goes_before_later_acquires_of_its_key() {
         let (mut queue, _others) = queue(&[(Kind::Release, 2), (Kind::Release, 3)]);
         // This statement is younger than the release, as one always is under load.

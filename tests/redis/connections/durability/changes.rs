@@ -213,7 +213,8 @@ async fn an_info_that_is_always_slow_still_gives_a_pass() {
 async fn a_server_that_loads_changes_no_verdict() {
     let server = RedisServer::start();
     let proxy = Proxy::before(&server.address());
-    proxy.replace_in_replies("loading:0", "loading:1");
+    // The line break leaves `async_loading` alone.
+    proxy.replace_in_replies("\nloading:0", "\nloading:1");
     let locks = manager(&server.url_at(&proxy.address()));
     assert!(assert_not_started(&locks, 1).await.is_retryable());
     proxy.heal();
