@@ -55,7 +55,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
         biased;
         locks.scope(pay(1, Duration::from_millis(300))),
         locks.scope(pay(1, Duration::ZERO)),
-        locks.scope(pay(2, Duration::from_secs(3600))),
+        locks.scope(pay(2, Duration::from_hours(1))),
         locks.scope(pay_all(&locks)),
         stop,
     );

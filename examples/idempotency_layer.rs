@@ -66,7 +66,7 @@ fn user(request: &Parts) -> Option<String> {
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn Error>> {
     let (start, locks) = (Start::from_args()?, examples::locks()?);
-    let day = Duration::from_secs(24 * 60 * 60);
+    let day = Duration::from_hours(24);
     let keys = IdempotencyKeys::per_user(locks.clone(), day, user)
         .required()
         // this bank can't be asked about a charge, so a person decides after an unknown outcome

@@ -42,7 +42,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
     let start = Instant::now();
     let anna = ours
         .manager()
-        .scope(pay(42, "Anna", start, Duration::from_secs(3600)));
+        .scope(pay(42, "Anna", start, Duration::from_hours(1)));
     let bruno = async {
         sleep(Duration::from_secs(1)).await;
         say(start, "Anna's network is cut");

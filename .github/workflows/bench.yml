@@ -14,7 +14,7 @@ jobs:
     runs-on: ubuntu-24.04
     # Instruction counts change with the compiler, the C library and the servers. The gates are for
     # this compiler and Debian 12, which has Redis 7.0 and PostgreSQL 15, so update them together.
-    container: rust:1.95.0-bookworm
+    container: rust:1.100.1-bookworm
     timeout-minutes: 90
     steps:
       - uses: actions/checkout@v6

@@ -3,7 +3,6 @@
 pub use std::any::type_name_of_val;
 pub use std::boxed::Box;
 pub use std::clone::Clone;
-pub use std::convert::Infallible;
 pub use std::marker::PhantomData;
 pub use std::option::Option::{None, Some};
 pub use std::primitive::{bool, u32};

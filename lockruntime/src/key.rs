@@ -411,10 +411,7 @@ fn bounded(key: String, limit: usize) -> String {
     }
     let hash = Sha256::digest(key.as_bytes());
     let room = limit.saturating_sub(SHORTENED.len() + HASH_DIGITS);
-    let mut cut = room;
-    while !key.is_char_boundary(cut) {
-        cut -= 1;
-    }
+    let mut cut = key.floor_char_boundary(room);
     if let Some(escape) = key.get(..cut).and_then(|prefix| prefix.rfind('%'))
         && escape + 3 > cut
     {

@@ -179,7 +179,7 @@ impl Default for AcquireOptions {
 /// The shortest lease that can be renewed in time.
 pub(crate) const SHORTEST_LEASE: Duration = Duration::from_millis(100);
 /// The longest lease: a crashed holder keeps its key this long.
-pub(crate) const LONGEST_LEASE: Duration = Duration::from_secs(24 * 60 * 60);
+pub(crate) const LONGEST_LEASE: Duration = Duration::from_hours(24);
 
 /// A manager's settings for calls that don't set their own.
 #[derive(Clone, Debug, PartialEq)]
@@ -213,7 +213,7 @@ impl Default for Defaults {
             max_waiters: None,
             timing: Timing::default(),
             key_limit: crate::key::DEFAULT_LIMIT,
-            warn_after: Duration::from_secs(5 * 60),
+            warn_after: Duration::from_mins(5),
             warn_queue: None,
             cache_statements: None,
         }

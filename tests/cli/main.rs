@@ -1,10 +1,5 @@
 //! `lockctl`: what it shows, what it does, and how it ends.
 
-#![expect(
-    clippy::unwrap_used,
-    reason = "a test that panics has failed, as it should"
-)]
-
 mod advice;
 mod copying;
 mod copying_faults;

@@ -1,8 +1,6 @@
 //! `LockManager::serve`, and jobs, consumers and leaders. Most tests run the pages' code as
 //! processes with scaled durations; `pages/guide/services` has that program.
 
-#![expect(clippy::unwrap_used, reason = "helpers of tests fail by panicking")]
-
 // The example's files expect each other at the crate's root.
 #[expect(unreachable_pub, reason = "the file is that of the guide")]
 #[path = "../../examples/boletos/bank.rs"]

@@ -1,13 +1,5 @@
 //! Processes that exit, or are cloned, frozen, or short of threads and files.
 
-#![cfg_attr(
-    target_os = "linux",
-    expect(
-        clippy::unwrap_used,
-        reason = "a test that panics has failed, as it should"
-    )
-)]
-
 #[cfg(target_os = "linux")]
 mod clones;
 #[cfg(target_os = "linux")]

@@ -1,5 +1,4 @@
 //! The attribute on a real server: which commands a call sends, and which it doesn't.
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::fmt::Display;
 use std::sync::Arc;

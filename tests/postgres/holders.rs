@@ -1,10 +1,5 @@
 //! `lockctl show`, `ls` and `watch` name the transactions that have a key or wait for one, and tell a claim from a result.
 
-#![expect(
-    clippy::indexing_slicing,
-    reason = "helpers of tests fail by panicking"
-)]
-
 use axum::response::IntoResponse;
 use lockruntime::transaction::Connection as _;
 use lockruntime::{LockError, LockManager, distributed_lock};

@@ -1,7 +1,5 @@
 //! `transaction` and the storage `postgres://` on a real PostgreSQL, directly and through PgBouncer.
 
-#![expect(clippy::unwrap_used, reason = "helpers of tests fail by panicking")]
-
 #[macro_use]
 mod bank;
 

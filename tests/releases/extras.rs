@@ -1,10 +1,5 @@
 //! A rolling deploy and a rollback between the last release, which only charges dollars, and this
 //! process, whose fingerprints have gained the currency as an extra.
-#![expect(
-    clippy::unwrap_used,
-    clippy::indexing_slicing,
-    reason = "parts of tests"
-)]
 
 use std::time::Duration;
 

@@ -106,7 +106,6 @@ impl Peer {
     }
 
     /// Repeats a command with `once` or an idempotency key, to which another process gave the answer `first`.
-    #[expect(clippy::indexing_slicing, reason = "a missing field is `null`")]
     pub(crate) fn assert_replays(&mut self, command: &str, first: &Value) {
         assert_eq!(first["ran"], true, "{command}: {first}");
         let again = self.ask(command);

@@ -115,11 +115,6 @@ fn competing_calls_of_both_versions_never_overlap() {
         .for_each(|start| compete(&start()));
 }
 
-#[expect(
-    clippy::unwrap_used,
-    clippy::indexing_slicing,
-    reason = "a part of a test"
-)]
 fn compete(storage: &Storage) {
     let folder = tests::server::Folder::new("tokens");
     let file = folder.path().join("tokens").display().to_string();

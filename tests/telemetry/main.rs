@@ -1,10 +1,5 @@
 //! Events, spans, metrics, and the files for Grafana and Prometheus.
 
-#![expect(
-    clippy::unwrap_used,
-    reason = "a test that panics has failed, as it should"
-)]
-
 mod alerts;
 mod cut_off;
 mod deadlocks;

@@ -1,7 +1,5 @@
 //! `LockManager::current` under each way to give a task its manager.
 
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
-
 use std::time::Duration;
 
 use actix_web::test::{TestRequest, call_service, init_service};

@@ -1,10 +1,5 @@
 //! Tests the dashboard, which shows locks and queues live, through its router.
 
-#![expect(
-    clippy::unwrap_used,
-    reason = "a test that panics has failed, as it should"
-)]
-
 use std::net::SocketAddr;
 use std::time::Duration;
 

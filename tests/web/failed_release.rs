@@ -1,8 +1,6 @@
 //! A handler charges, and then its release isn't confirmed. No response may deny that charge, or invite
 //! a retry of it.
 
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
-
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering::SeqCst};
 use std::time::Duration;

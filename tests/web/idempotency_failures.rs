@@ -1,7 +1,5 @@
 //! With `Refuse`, `IdempotencyKeys` treats a response that it doesn't store as an unknown outcome.
 
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
-
 use std::future::{pending, ready};
 use std::time::Duration;
 

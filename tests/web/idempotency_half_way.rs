@@ -1,8 +1,6 @@
 //! A handler under `RunToEnd` calls a function with `once`, and then waits in vain for a lock. Its
 //! "half-way" response follows `store_if`.
 
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
-
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering::SeqCst};
 

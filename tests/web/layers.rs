@@ -1,7 +1,5 @@
 //! The order of layers, as the guide to `Idempotency-Key` has it, and its example.
 
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
-
 use std::net::{SocketAddr, TcpStream};
 use std::panic::{AssertUnwindSafe, resume_unwind};
 use std::process::Command;

@@ -1,8 +1,6 @@
 //! A library that follows the advice of "How do I use it inside a library?", and what goes wrong
 //! without each point.
 
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
-
 use std::convert::Infallible;
 use std::process::Command;
 use std::sync::Arc;

@@ -1,7 +1,5 @@
 //! Every caller of a key gets the result of `once` or of the layer, so only the first response has its cookies.
 
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
-
 use std::time::Duration;
 
 use actix_web::test::TestRequest;

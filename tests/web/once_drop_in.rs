@@ -1,8 +1,6 @@
 //! Whatever compiles as `impl IntoResponse` or `impl Responder` under a plain lock compiles with
 //! `once`, and is replayed.
 
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
-
 use std::borrow::Cow;
 use std::sync::atomic::{AtomicU32, Ordering::SeqCst};
 use std::time::Duration;

@@ -1,8 +1,6 @@
 //! `once` takes what handlers return. The second call gets the same response, and a status that invites a retry counts as an error.
 //! Without a `Result`, so does any status from 400 on.
 
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
-
 use std::sync::atomic::{AtomicU32, Ordering};
 
 use lockruntime::{LockError, LockManager, distributed_lock};

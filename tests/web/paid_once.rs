@@ -1,11 +1,5 @@
 //! Services in processes of their own pay boletos over HTTP, and a bank outside of them counts the charges.
 
-#![expect(
-    clippy::unwrap_used,
-    clippy::indexing_slicing,
-    reason = "a test fails by panicking"
-)]
-
 use std::collections::BTreeMap;
 use std::io::{BufRead, BufReader};
 use std::net::{Ipv4Addr, SocketAddr};

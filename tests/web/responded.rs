@@ -1,7 +1,5 @@
 //! A handler that has responded is done, whatever happens to its body.
 
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
-
 use std::convert::Infallible;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;

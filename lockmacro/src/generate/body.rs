@@ -56,9 +56,9 @@ impl Generator<'_> {
     /// expression against the output's type.
     fn declare_output(&self) -> TokenStream {
         let output = &self.output;
-        if output.to_string().ends_with("Infallible") {
-            // From Rust 1.100 on, this type is `!`, and returning it draws "unreachable expression".
-            // So the compiler only learns the type after the `return`.
+        if self.function.never_returns() || output.to_string().ends_with("Infallible") {
+            // This type is `!`, and returning it draws "unreachable expression". So the compiler
+            // only learns the type after the `return`.
             quote_spanned! {self.at_output=>
                 match __lockruntime_private::None {
                     __lockruntime_private::Some(__lockruntime_never) => return __lockruntime_never,

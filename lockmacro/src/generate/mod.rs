@@ -20,7 +20,7 @@ mod web_feature;
 mod within;
 
 use proc_macro2::{Ident, Span, TokenStream};
-use quote::{ToTokens, quote_spanned};
+use quote::ToTokens;
 use syn::spanned::Spanned;
 
 use self::parameter::Parameters;
@@ -47,12 +47,8 @@ struct Generator<'a> {
 
 impl<'a> Generator<'a> {
     fn new(plan: &'a Plan<'a>, function: &'a Function) -> Self {
-        let mut output = output::erased(function.output());
+        let output = output::erased(function.output());
         let at_output = output.span().resolved_at(Span::mixed_site());
-        if function.never_returns() {
-            // `!` isn't allowed as a type argument on stable Rust.
-            output = quote_spanned!(at_output=> __lockruntime_private::Infallible);
-        }
         let response =
             OpaqueResponse::read(&function.signature).filter(|_| plan.kind.stores_result);
         Self {

@@ -53,7 +53,7 @@ impl LockManager {
     ///
     /// # async fn write_report(_: lockruntime::JobRun) -> std::io::Result<()> { Ok(()) }
     /// # fn start(locks: &lockruntime::LockManager) {
-    /// const HOUR: Duration = Duration::from_secs(60 * 60);
+    /// const HOUR: Duration = Duration::from_hours(1);
     /// // Every day at 03:00 UTC.
     /// let job = locks.every("job:report", HOUR * 24).offset(HOUR * 3);
     /// tokio::spawn(job.run(write_report));
@@ -67,7 +67,7 @@ impl LockManager {
     #[cfg_attr(not(feature = "testing"), doc = "```ignore")]
     /// use std::time::Duration;
     ///
-    /// const DAY: Duration = Duration::from_secs(24 * 60 * 60);
+    /// const DAY: Duration = Duration::from_hours(24);
     ///
     /// # #[tokio::main(flavor = "current_thread", start_paused = true)] async fn main() {
     /// // in #[tokio::test(start_paused = true)]

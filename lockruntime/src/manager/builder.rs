@@ -513,7 +513,7 @@ mod tests {
     #[tokio::test]
     async fn a_shutdown_without_work_starts_no_thread_and_refuses_later_calls() {
         let locks = without_storage();
-        locks.shutdown(Duration::from_secs(3_600)).await;
+        locks.shutdown(Duration::from_hours(1)).await;
         assert!(locks.watchdog().is_unstarted());
         let refused = locks.lock("boleto:42").acquire().await;
         assert!(matches!(refused, Err(LockError::ShuttingDown { .. })));
@@ -523,7 +523,7 @@ mod tests {
     async fn a_shutdown_without_a_storage_still_waits_for_work() {
         let locks = without_storage();
         let work = crate::watchdog::Work::begin(locks.watchdog().clone());
-        let mut shutdown = Box::pin(locks.shutdown(Duration::from_secs(3_600)));
+        let mut shutdown = Box::pin(locks.shutdown(Duration::from_hours(1)));
         assert!(futures_util::FutureExt::now_or_never(&mut shutdown).is_none());
         drop(work);
         shutdown.await;

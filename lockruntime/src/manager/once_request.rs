@@ -26,7 +26,7 @@ use crate::stored::{CallKind, Function, OnceCall, OnceOptions};
 ///
 /// # async fn body() -> Result<(), Box<dyn std::error::Error>> {
 /// let locks = lockruntime::LockManager::memory();
-/// let day = Duration::from_secs(24 * 60 * 60);
+/// let day = Duration::from_hours(24);
 /// let boleto = || locks.lock("boleto:42").once(day).on_interrupted(OnInterrupted::Refuse);
 /// let pay = || async {
 ///     lockruntime::start_effect(); // From here on, the bank may have charged.

@@ -17,7 +17,7 @@ use crate::stored::{FOREVER, OnceCall};
 
 /// The longest time for which a result is kept, apart from [`FOREVER`]: ten years with their leap
 /// days. The macro has the same constant.
-pub(crate) const LONGEST: Duration = Duration::from_secs(3_653 * 24 * 60 * 60);
+pub(crate) const LONGEST: Duration = Duration::from_hours(3_653 * 24);
 
 /// A key with the template that it was filled from.
 pub(crate) struct NamedKey {

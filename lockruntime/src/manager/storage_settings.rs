@@ -53,7 +53,7 @@ impl LockManagerBuilder {
     /// # async fn token_of_your_cloud() -> std::io::Result<String> { Ok(String::new()) }
     /// async fn credentials() -> std::io::Result<Credentials> {
     ///     let token = token_of_your_cloud().await?;
-    ///     Ok(Credentials::new("payments", token).valid_for(Duration::from_secs(15 * 60)))
+    ///     Ok(Credentials::new("payments", token).valid_for(Duration::from_mins(15)))
     /// }
     ///
     /// let url = "memory://"; // rediss://host:6379?app=payments&env=prod

@@ -13,7 +13,7 @@ use crate::stored::FOREVER;
 /// Whether this is what remains of `once = "forever"`. Any other TTL is at most ten years, and a
 /// further day allows for clocks that differ.
 pub(crate) fn is_forever(remaining: Duration) -> bool {
-    remaining > LONGEST_TTL + Duration::from_secs(24 * 60 * 60)
+    remaining > LONGEST_TTL + Duration::from_hours(24)
 }
 
 /// When an attempt started, in the form of an [`expiry`].

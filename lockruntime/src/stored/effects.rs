@@ -105,7 +105,7 @@ impl Effects {
 
     fn update_while_open(&self, change: fn(u64) -> u64) -> bool {
         let update = |state: u64| (state & CLOSED == 0).then(|| change(state));
-        self.state.fetch_update(SeqCst, SeqCst, update).is_ok()
+        self.state.try_update(SeqCst, SeqCst, update).is_ok()
     }
 }
 

@@ -36,7 +36,7 @@ pub(crate) const LARGEST_VALUE: usize = 256 * 1_024;
 /// A result of more bytes than this is large. It can delay the requests behind it, and a storage may refuse it.
 pub(crate) const LARGE_RESULT: usize = 8 * 1_024;
 /// The TTL of `once = "forever"`, which is 100 years. The macro has the same constant.
-pub(crate) const FOREVER: Duration = Duration::from_secs(36_525 * 24 * 60 * 60);
+pub(crate) const FOREVER: Duration = Duration::from_hours(36_525 * 24);
 
 /// Who makes a call with `once`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -213,13 +213,8 @@ impl Window {
         WindowPermit { window: self, late }
     }
 
-    #[allow(
-        deprecated,
-        clippy::allow_attributes,
-        reason = "Rust 1.99 prefers `try_update`, which our oldest compiler lacks"
-    )]
     fn resize(&self, size: impl Fn(usize) -> Option<usize>) -> bool {
-        let resized = (self.size).fetch_update(Ordering::Relaxed, Ordering::Relaxed, size);
+        let resized = (self.size).try_update(Ordering::Relaxed, Ordering::Relaxed, size);
         resized.is_ok()
     }
 }

@@ -1,11 +1,6 @@
 #![doc = include_str!("../README.md")]
 // `cargo test --lib` would compile all cases again, although this crate has no unit tests
 #![cfg(not(test))]
-#![expect(
-    clippy::indexing_slicing,
-    clippy::unwrap_used,
-    reason = "a case that panics has failed, as it should"
-)]
 
 #[doc(hidden)]
 pub mod cases;

@@ -11,12 +11,6 @@
 //! | `shrink.rs`, `print.rs` | Make a failure small and readable |
 //! | `found.rs` | Named tests for combinations that have gone wrong |
 
-#![expect(clippy::unwrap_used, reason = "helpers of tests fail by panicking")]
-#![expect(
-    clippy::indexing_slicing,
-    reason = "records name each other by their index"
-)]
-
 mod found;
 mod generator;
 mod history;

@@ -1,10 +1,8 @@
 //! The protocol between processes and Redis as a model, searched through completely, and compared with the real scripts.
 
 #![expect(
-    clippy::indexing_slicing,
-    clippy::unwrap_used,
     clippy::wildcard_enum_match_arm,
-    reason = "a test that panics has failed, as it should; most steps concern one or two phases and nothing else"
+    reason = "most steps concern one or two phases and nothing else"
 )]
 
 mod acquisition;

@@ -3,11 +3,6 @@
 //! The tests are short by default. With `LOCK_TEST_LONG=1`, they cover ten minutes and a million keys. They run one at a time, because they
 //! measure the memory of the whole process.
 
-#![expect(
-    clippy::unwrap_used,
-    reason = "a test that panics has failed, as it should"
-)]
-
 mod keys;
 mod load;
 

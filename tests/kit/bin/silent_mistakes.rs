@@ -1,8 +1,6 @@
 //! Makes calls that return no error, without a subscriber. Its arguments are a scene and a lock
 //! URL. A process only writes each line to stderr once, so tests can't do this themselves.
 
-#![expect(clippy::unwrap_used, reason = "a panic fails the test")]
-
 use std::time::Duration;
 
 use lockruntime::{LockError, LockManager, distributed_lock, key};

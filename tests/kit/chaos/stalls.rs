@@ -23,7 +23,6 @@ const WINDOW: Duration = Duration::from_millis(100);
 const STARVED: u64 = 25_000_000;
 
 /// A probe of the Redis at `address`.
-#[must_use]
 pub fn ping(address: String) -> Probe {
     let mut open = None;
     Box::new(move || {
@@ -38,7 +37,6 @@ pub fn ping(address: String) -> Probe {
 }
 
 /// Finds the times in which a server replies slowly.
-#[must_use]
 pub fn slow_replies(mut probe: Probe) -> Look {
     let mut last = now();
     Box::new(move || {
@@ -54,7 +52,6 @@ pub fn slow_replies(mut probe: Probe) -> Look {
 ///
 /// A request passes several threads, and their delays add up. A probe doesn't see them all, because the scheduler prefers threads that
 /// hardly compute.
-#[must_use]
 pub fn starved_threads() -> Look {
     let (mut last, mut before) = (now(), HashMap::new());
     Box::new(move || {

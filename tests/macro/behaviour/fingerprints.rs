@@ -120,7 +120,11 @@ async fn a_call_with_unusable_extras_does_not_run() {
             Err(serde::ser::Error::custom("broken"))
         }
     }
-    version!(broken(cents: u64), fingerprint = cents, fingerprint_extra(a = Some(Broken)));
+    version!(
+        broken(cents: u64),
+        fingerprint = cents,
+        fingerprint_extra(a = Some(Broken))
+    );
 
     let locks = LockManager::memory();
     let with_a = || request(&locks).fingerprint_extra("a", None::<u8>);
@@ -188,8 +192,15 @@ async fn a_named_field_that_serde_skips_leaves_the_fingerprint_as_it_was() {
 /// The changelog's edit for a fingerprint that only seemed to read its arguments.
 #[tokio::test]
 async fn ignoring_the_unread_arguments_keeps_the_hash_and_a_correction_does_not() {
-    version!(kept(to: &str, cents: u64), fingerprint = "{to}:{cents}".to_string(), ignore(to, cents));
-    version!(corrected(to: &str, cents: u64), fingerprint = format!("{to}:{cents}"));
+    version!(
+        kept(to: &str, cents: u64),
+        fingerprint = "{to}:{cents}".to_string(),
+        ignore(to, cents)
+    );
+    version!(
+        corrected(to: &str, cents: u64),
+        fingerprint = format!("{to}:{cents}")
+    );
 
     let locks = LockManager::memory();
     // This is the text that every release has hashed for that expression.

@@ -1,5 +1,4 @@
 //! What an annotated function does: it excludes, it keeps the order of drops, it returns what its body returned.
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 mod attribute;
 mod drop_order;

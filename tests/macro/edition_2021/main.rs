@@ -9,7 +9,6 @@
     clippy::wrong_self_convention,
     reason = "the forms are unusual on purpose"
 )]
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 #[path = "../behaviour/drop_order.rs"]
 mod drop_order;

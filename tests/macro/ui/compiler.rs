@@ -3,7 +3,7 @@
 use std::process::Command;
 
 /// `.github/workflows/ci.yml` installs the same version.
-pub(crate) const PINNED: &str = "1.95.0";
+pub(crate) const PINNED: &str = "1.100.1";
 
 /// Whether cargo would run that compiler.
 pub(crate) fn is_pinned() -> bool {

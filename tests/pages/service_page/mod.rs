@@ -1,7 +1,5 @@
 //! The page "Add it to your service": its two examples, and its recipes for error types.
 
-#![expect(clippy::unwrap_used, reason = "a test that panics has failed")]
-
 // These bring their own unit tests.
 #[path = "../../../examples/actix_service.rs"]
 #[allow(
@@ -30,7 +28,7 @@ use tests::server::Port;
 use tests::{Child, RedisServer, timing};
 
 const RECIPES: [&str; 4] = ["/enum", "/clone", "/struct", "/wrapper"];
-const HOUR: Duration = Duration::from_secs(3_600);
+const HOUR: Duration = Duration::from_hours(1);
 
 /// Serves the recipes in both frameworks. The layers would store any status, and have their own
 /// backend, so that an outage only hits the handlers.

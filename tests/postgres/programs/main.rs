@@ -11,12 +11,6 @@
 //!
 //! `tests/README.md` explains the environment variables.
 
-#![expect(clippy::unwrap_used, reason = "helpers of tests fail by panicking")]
-#![expect(
-    clippy::indexing_slicing,
-    reason = "records name each other by their place"
-)]
-
 mod actions;
 mod causes;
 mod clients;

@@ -4,11 +4,6 @@
 //! those without any set-up.
 
 #![cfg(target_os = "linux")]
-#![expect(
-    clippy::indexing_slicing,
-    clippy::unwrap_used,
-    reason = "a test that panics has failed, as it should"
-)]
 
 mod moves;
 mod quiet;

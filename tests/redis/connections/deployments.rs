@@ -262,7 +262,7 @@ async fn a_login_that_is_refused_once_for_lack_of_room_is_no_wrong_password() {
         let url = server.url_at(&listener.local_addr().unwrap().to_string());
         let address = server.address();
         let door = tokio::spawn(async move {
-            for number in 0.. {
+            for number in 0..u32::MAX {
                 let (mut client, _) = listener.accept().await.unwrap();
                 let mut server = TcpStream::connect(&address).await.unwrap();
                 tokio::spawn(async move {

@@ -1,11 +1,5 @@
 //! How managers connect to their server: URLs, TLS, users and their rights, the application's own client, and mixed versions.
 
-#![expect(
-    clippy::unwrap_used,
-    clippy::indexing_slicing,
-    reason = "a test that panics has failed, as it should"
-)]
-
 mod client;
 mod clusters;
 mod credentials;

@@ -2,11 +2,6 @@
 //!
 //! Each test prints for how long no lock could be acquired, and for how long the servers accepted no writes.
 
-#![expect(
-    clippy::unwrap_used,
-    reason = "a test that panics has failed, as it should"
-)]
-
 mod announced;
 mod cluster;
 mod confirmed;

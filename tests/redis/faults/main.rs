@@ -1,9 +1,4 @@
 //! Tests with a real Redis and failures: processes die or pause, and the network fails.
-#![expect(
-    clippy::unwrap_used,
-    clippy::indexing_slicing,
-    reason = "a test that panics has failed, as it should"
-)]
 
 mod blocked;
 mod blocking_calls;

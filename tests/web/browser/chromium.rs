@@ -1,10 +1,5 @@
 //! Drives headless Chromium through its debugging protocol, with real key and mouse events.
 
-#![expect(
-    clippy::indexing_slicing,
-    reason = "a field that JSON lacks reads as null"
-)]
-
 use std::io::{BufRead, BufReader, Write};
 use std::os::unix::fs::MetadataExt;
 use std::process::{ChildStdin, Command, Stdio};

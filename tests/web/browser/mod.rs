@@ -1,10 +1,5 @@
 //! The dashboard in real Chromium, which `./tests/run --rest` provides.
 
-#![expect(
-    clippy::unwrap_used,
-    reason = "a test that panics has failed, as it should"
-)]
-
 mod chromium;
 mod rows;
 mod updates;

@@ -108,7 +108,7 @@ async fn idempotency_keys_replays_a_refusal_while_once_lets_the_retry_run() {
     let locks = TestLocks::new();
     let manager = locks.manager();
     let user = |_: &Parts| Some("user".to_owned());
-    let layer = IdempotencyKeys::per_user(manager.clone(), Duration::from_secs(3600), user)
+    let layer = IdempotencyKeys::per_user(manager.clone(), Duration::from_hours(1), user)
         .on_interrupted(OnInterrupted::Run);
     let with_layer = sign_in(1, 1).layer(layer);
     let field = r#"invite(name: "secret")"#;

@@ -28,7 +28,7 @@ const STATEMENT_TIMEOUT: Duration = Duration::from_secs(3);
 /// How long the test message may take before the listener asks for it.
 const TEST: Duration = Duration::from_millis(300);
 /// The pause after a test message was lost.
-const NEXT_TEST: Duration = Duration::from_secs(10 * 60);
+const NEXT_TEST: Duration = Duration::from_mins(10);
 const PAUSES: Backoff = Backoff::new(Duration::from_millis(50), Duration::from_secs(5));
 const LOST: &str =
     "a test notification didn't arrive, which is typical of a pooler in transaction mode";

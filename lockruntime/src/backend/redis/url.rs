@@ -235,7 +235,7 @@ impl Location {
         #[cfg(feature = "tls-no-provider")]
         {
             let files = self.tls.files()?;
-            self.tls_backend(files.read()?, Some(files).filter(|_| self.tls.any()))
+            self.tls_backend(files.read()?, self.tls.any().then_some(files))
         }
         #[cfg(not(feature = "tls-no-provider"))]
         Err(ConfigError::new(
@@ -343,7 +343,7 @@ impl Location {
 }
 
 fn counter_life(value: &str) -> Result<Duration, ConfigError> {
-    let allowed = Duration::from_secs(10)..=Duration::from_secs(3_600);
+    let allowed = Duration::from_secs(10)..=Duration::from_hours(1);
     let life = humantime::parse_duration(value).ok();
     life.filter(|life| allowed.contains(life)).ok_or_else(|| {
         ConfigError::new(

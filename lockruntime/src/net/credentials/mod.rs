@@ -33,7 +33,7 @@ pub(crate) const PERCENT: &str = "; in a URL, encode a % in the password as %25"
 /// use lockruntime::Credentials;
 ///
 /// # let token = "";
-/// let credentials = Credentials::new("payments", token).valid_for(Duration::from_secs(15 * 60));
+/// let credentials = Credentials::new("payments", token).valid_for(Duration::from_mins(15));
 /// ```
 #[derive(Clone)]
 #[must_use = "return the credentials from the callback passed to LockManagerBuilder::credentials"]

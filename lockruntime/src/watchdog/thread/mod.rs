@@ -389,10 +389,7 @@ mod tests {
             longest_lease: Duration::MAX,
         };
         let (watchdog, mut thread) = Watchdog::new(Arc::new(MemoryBackend::new()), settings);
-        assert_eq!(
-            watchdog.sleep(Duration::from_secs(3_600)).now_or_never(),
-            None
-        );
+        assert_eq!(watchdog.sleep(Duration::from_hours(1)).now_or_never(), None);
         let message = thread.inbox.try_recv().unwrap();
         thread.receive(message);
         drop(thread.requests.next().now_or_never());

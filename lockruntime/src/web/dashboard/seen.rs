@@ -13,7 +13,7 @@ use crate::token::OwnerToken;
 
 /// How many holders that have gone are kept, and for how long. The page names both limits.
 const MAX_GONE: usize = 1_000;
-const GONE_TTL: Duration = Duration::from_secs(15 * 60);
+const GONE_TTL: Duration = Duration::from_mins(15);
 
 #[derive(Debug, Default)]
 pub(super) struct Seen {

@@ -199,7 +199,7 @@ const LARGEST_RESPONSE_LIMIT: usize = 4 * 1_024 * 1_024;
 ///
 /// # fn main() -> Result<(), Box<dyn std::error::Error>> {
 /// let locks = LockManager::from_url("memory://")?;
-/// let day = Duration::from_secs(24 * 60 * 60);
+/// let day = Duration::from_hours(24);
 /// let app: Router = Router::new()
 ///     .route("/payments", post(async || "paid"))
 ///     .layer(IdempotencyKeys::per_user(locks, day, user).on_interrupted(OnInterrupted::Refuse));
@@ -222,7 +222,7 @@ const LARGEST_RESPONSE_LIMIT: usize = 4 * 1_024 * 1_024;
 ///
 /// # fn main() -> Result<(), Box<dyn std::error::Error>> {
 /// let locks = LockManager::from_url("memory://")?;
-/// let day = Duration::from_secs(24 * 60 * 60);
+/// let day = Duration::from_hours(24);
 /// let app = App::new()
 ///     .route("/payments", web::post().to(async || "paid"))
 ///     .wrap(IdempotencyKeys::per_user(locks, day, user).on_interrupted(OnInterrupted::Refuse));

@@ -5,7 +5,6 @@
 //! it holds its locks, and ends after a line on stdin.
 
 #![expect(clippy::print_stdout, reason = "the test reads it")]
-#![expect(clippy::unwrap_used, reason = "a panic fails the test, as it should")]
 
 mod endings;
 mod forks;

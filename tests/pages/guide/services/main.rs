@@ -1,12 +1,7 @@
 //! The services of the README and the guide, in one program that is linked once. Its argument
 //! chooses the page's `main`.
 
-#![expect(
-    clippy::print_stdout,
-    clippy::unwrap_used,
-    unreachable_pub,
-    reason = "the pages are short"
-)]
+#![expect(clippy::print_stdout, unreachable_pub, reason = "the pages are short")]
 
 mod background;
 mod elections;

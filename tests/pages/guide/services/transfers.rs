@@ -15,7 +15,7 @@ use sqlx::{PgConnection, PgPool};
 
 use crate::steps::{perform, record, seconds, wait_while_set};
 
-const DAY: Duration = Duration::from_secs(24 * 60 * 60);
+const DAY: Duration = Duration::from_hours(24);
 
 static LOCKS: LazyLock<LockManager> =
     LazyLock::new(|| LockManager::without_storage("billing", "test").unwrap());

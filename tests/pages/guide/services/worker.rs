@@ -20,7 +20,7 @@ pub(crate) async fn main() -> Result<(), Failure> {
     tracing_subscriber::fmt().init(); // or failures are silent
     let locks = LockManager::from_env()?; // reads LOCK_URL
     let signal = lockruntime::web::shutdown_signal(); // SIGTERM or Ctrl-C
-    // On the page: let worker = locks.every("job:report", Duration::from_secs(15 * 60))
+    // On the page: let worker = locks.every("job:report", Duration::from_mins(15))
     // On the page: .run(write_report);
     let worker = run_recipe(locks.clone()).map(Ok::<(), LockError>);
     let budget = seconds(20); // your supervisor must wait longer
@@ -35,7 +35,7 @@ fn lease() -> Duration {
 pub(crate) async fn schedule(locks: LockManager) {
     // Begin background.md
     let worker = locks
-        // On the page: .every("job:report", Duration::from_secs(15 * 60))
+        // On the page: .every("job:report", Duration::from_mins(15))
         .every("job:report", period())
         // Not on the page:
         .limit(seconds(15))

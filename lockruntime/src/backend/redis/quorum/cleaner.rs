@@ -163,6 +163,7 @@ impl Cleaner {
     }
 
     /// Sends one release. Returns the job if another release is needed, and as an error if the node didn't reply.
+    #[expect(clippy::result_large_err, reason = "`Ok` holds the same job")]
     async fn release(&self, mut job: Job) -> Result<Option<Job>, Job> {
         let sent = clock::now();
         let Leftover {

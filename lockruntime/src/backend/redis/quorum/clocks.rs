@@ -25,18 +25,11 @@ const TOKENS_PER_MILLISECOND: u64 = 10;
 impl Quorum {
     /// A token that is greater than all that this process has used or seen (rules S1 and S7 of
     /// [`quorum`](super)).
-    #[allow(
-        deprecated,
-        clippy::allow_attributes,
-        reason = "Rust 1.99 prefers `try_update`, which our oldest compiler lacks"
-    )]
     pub(super) fn next_token(&self) -> FencingToken {
         let least = self.server_micros().0;
-        let next = |greatest: u64| Some(least.max(greatest + 1));
-        let before = self
-            .greatest
-            .fetch_update(Ordering::Relaxed, Ordering::Relaxed, next);
-        FencingToken::new(least.max(before.unwrap_or_default() + 1))
+        let next = |greatest: u64| least.max(greatest + 1);
+        let before = (self.greatest).update(Ordering::Relaxed, Ordering::Relaxed, next);
+        FencingToken::new(next(before))
     }
 
     /// Makes the next token great enough for when it arrives, after an attempt of one `round_trip`

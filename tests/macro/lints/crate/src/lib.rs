@@ -60,6 +60,7 @@
     reason = "one of the two lints about returns always fires"
 )]
 
+use std::convert::Infallible;
 use std::future::{pending, ready};
 use std::process::abort;
 use std::rc::Rc;
@@ -203,7 +204,6 @@ impl Service {
     ///
     /// # Errors
     /// When the lock isn't to be had.
-    #[expect(clippy::implicit_return, reason = "it is the code of `instrument`")]
     #[distributed_lock(key = "tenant:<self.tenant>:<id>")]
     #[instrument(skip_all)]
     pub async fn by_ref(&self, id: u64) -> Answer<usize> {
@@ -352,22 +352,18 @@ pub async fn outside(tx: &mut Transaction<'_>) -> Answer<usize> {
     return book(tx).await;
 }
 
-/// Names a return type, which may be `!`.
-pub trait Returns {
-    /// That type.
-    type Output;
-}
-
-impl<T> Returns for fn() -> T {
-    type Output = T;
-}
-
-/// What the standard library's type of this name is from Rust 1.100 on.
-pub type Infallible = <fn() -> ! as Returns>::Output;
-
-/// A leader with that type.
+/// A leader whose type is an alias of `!`.
 #[distributed_lock(key = "leader", or_else = |_| abort())]
 pub async fn lead_infallibly() -> Infallible {
+    abort()
+}
+
+/// A leader that can only fail.
+///
+/// # Errors
+/// When the lock isn't to be had.
+#[distributed_lock(key = "leader")]
+pub async fn lead_until_an_error() -> Result<!, LockError> {
     abort()
 }
 

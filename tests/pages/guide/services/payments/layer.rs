@@ -20,7 +20,7 @@ struct User(i64);
 
 fn with_replays(routes: Router, locks: LockManager, on_interrupted: OnInterrupted) -> Router {
     let user = |request: &Parts| request.extensions.get().map(|User(id)| id.to_string());
-    let keys = IdempotencyKeys::per_user(locks, Duration::from_secs(24 * 60 * 60), user);
+    let keys = IdempotencyKeys::per_user(locks, Duration::from_hours(24), user);
     routes.layer(keys.on_interrupted(on_interrupted))
 }
 
@@ -93,7 +93,7 @@ pub(crate) fn for_actix(config: &mut web::ServiceConfig, locks: &LockManager) {
         let User(id) = User::from_token(request.headers().get("authorization")?)?;
         Some(id.to_string())
     };
-    let keys = IdempotencyKeys::per_user(locks.clone(), Duration::from_secs(24 * 60 * 60), user);
+    let keys = IdempotencyKeys::per_user(locks.clone(), Duration::from_hours(24), user);
     config.service(
         web::resource("/charges")
             .to(charge)
