@@ -5,11 +5,12 @@
 //! connection's driver only runs while the test awaits something.
 
 use std::cell::Cell;
+use std::pin::pin;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use futures_util::FutureExt;
-use futures_util::future::join_all;
+use futures_util::future::{join_all, maybe_done};
 use lockruntime::{LockError, LockManager, LockManagerBuilder, OnInterrupted};
 use tests::calls::{connect, patient};
 use tests::direct::{is_direct_store, is_store, warm};
@@ -289,9 +290,10 @@ async fn a_retry_is_not_sent_past_a_result_that_is_on_its_way() {
     drop(finish);
     assert_eq!(payment.await.unwrap(), 1);
 
-    // The retry is only polled again when the manager no longer has the result.
-    let mut retry = Box::pin(pay(&site.locks, KEY, async { 2 }));
-    assert!((&mut retry).now_or_never().is_none());
+    // The retry is only polled again when the manager no longer has the result. The watchdog's
+    // thread has it in memory, so its answer can also arrive during the first poll.
+    let mut retry = pin!(maybe_done(pay(&site.locks, KEY, async { 2 })));
+    retry.as_mut().now_or_never();
     site.await_watchdog().await;
     let monitor = site.server.monitor();
     let start = monitor.mark();
@@ -299,7 +301,8 @@ async fn a_retry_is_not_sent_past_a_result_that_is_on_its_way() {
     let is_sent = || has_general_store(&monitor.since(start));
     timing::until("the store arrives", timing::timeout(), is_sent).await;
     site.await_watchdog().await;
-    assert_eq!(retry.await.unwrap(), 1);
+    retry.as_mut().await;
+    assert_eq!(retry.take_output().unwrap().unwrap(), 1);
 }
 
 #[tokio::test]
