@@ -115,7 +115,8 @@ impl Function {
         matches!(&self.signature.output, ReturnType::Type(_, ty) if matches!(**ty, Type::Never(_)))
     }
 
-    /// Whether its type says that it can't succeed, as a leader's does: `!`, or a `Result` of `Infallible`.
+    /// Whether its type says that it can't succeed, as a leader's does: `!`, or a `Result` of `!` or
+    /// its alias `Infallible`.
     pub(crate) fn is_endless(&self) -> bool {
         let output: String = self.output().to_string().split_whitespace().collect();
         let value = output
@@ -124,7 +125,7 @@ impl Function {
             .unwrap_or_default()
             .trim_end_matches('>');
         self.never_returns()
-            || ["<Infallible", "::Infallible"]
+            || ["<!", "<Infallible", "::Infallible"]
                 .iter()
                 .any(|end| value.ends_with(end))
     }

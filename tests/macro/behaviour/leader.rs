@@ -13,6 +13,11 @@ async fn lead() -> Result<Infallible, LockError> {
     pending().await
 }
 
+#[distributed_lock(key = "by the never type")]
+async fn lead_forever() -> Result<!, LockError> {
+    pending().await
+}
+
 #[distributed_lock(key = "by its argument", endless = true)]
 async fn lead_until_an_error() -> Result<(), LockError> {
     pending().await
@@ -41,6 +46,7 @@ async fn only_a_function_that_should_end_counts_as_stuck() {
     let process = || async {
         tokio::join!(
             lead(),
+            lead_forever(),
             lead_until_an_error(),
             hang(),
             manager.lock("by hand").endless().run(pending::<()>())
