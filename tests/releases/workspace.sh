@@ -62,6 +62,7 @@ END
   cat > "$workspace/released/sweep/Cargo.toml" << END
 package = { name = "released_sweep", edition = "2024" }
 example = [{ name = "released_sweep", path = "../../lockruntime/benches/sweep/main.rs" }]
+lints = {}
 [dependencies]
 futures-util.workspace = true
 lockruntime = { path = "$workspace-crates/lockruntime", features = ["postgres"] }
@@ -75,7 +76,9 @@ END
     members+='"released/examples", '
     # The sources stay as they are. Only the names of the package and its targets get a prefix.
     cp -Rp "$old/examples" "$workspace/released"
-    sed -e 's/^name = "/&old_/' -e 's/^path = "web\/lib.rs"/name = "examples"\n&/' "$old/examples/Cargo.toml" > "$workspace/released/examples/Cargo.toml"
+    # A workspace can only link one SQLite, so they get today's rusqlite.
+    sed -e 's/^name = "/&old_/' -e 's/^path = "web\/lib.rs"/name = "examples"\n&/' \
+      -e "s/^rusqlite = .*/$(grep '^rusqlite = ' examples/Cargo.toml)/" "$old/examples/Cargo.toml" > "$workspace/released/examples/Cargo.toml"
   fi
   sed "s|^members = \[|&$members|" Cargo.toml > "$workspace/Cargo.toml"
 }
