@@ -10,7 +10,7 @@ use tests::server::manager_builder;
 use tests::{RedisServer, timing};
 
 /// How many migrations the last release has.
-pub(crate) const RELEASED_MIGRATIONS: usize = 5;
+pub(crate) const RELEASED_MIGRATIONS: usize = 6;
 
 /// It stops when this process ends.
 static POSTGRES: LazyLock<PostgresServer> = LazyLock::new(|| PostgresServer::start(&[]));

@@ -4,7 +4,6 @@
 //! releasing its locks, like a process that crashes.
 
 mod http;
-#[cfg(feature = "unreleased")]
 mod lasting;
 mod locks;
 mod marks;
@@ -48,9 +47,7 @@ async fn main() {
             }
             ["marked"] => marks::list(&manager).await,
             ["forget", id] => marks::forget(&manager, id).await,
-            #[cfg(feature = "unreleased")]
             ["erase", id] => lasting::erase(&manager, id).await,
-            #[cfg(feature = "unreleased")]
             ["undo", id] => lasting::undo(&manager, id).await,
             ["migrate", url] => transaction::migrate(url).await,
             ["try-within", id] => within::try_lock(&manager, id).await,

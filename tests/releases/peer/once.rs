@@ -107,7 +107,6 @@ pub(crate) async fn pay(manager: &LockManager, api: &str, id: &str, amount: &str
         "function" => function(id, number).await.map(Some),
         "values" => values(id, number).await.map(Some),
         "bare" => without_fingerprint(id).await.map(Some),
-        #[cfg(feature = "unreleased")]
         "dollars" | "euros" => {
             let currency = (api == "euros").then_some("EUR");
             crate::lasting::pay_in(id, number, currency).await.map(Some)
