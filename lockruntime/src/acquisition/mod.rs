@@ -118,7 +118,7 @@ pub(crate) use effects::{Effects, Input, QueueChange, Request};
 pub(crate) use exit_state::ExitState;
 pub(crate) use leaving::ReleaseOutcome;
 pub(crate) use long_wait::Reminder;
-pub(crate) use spec::CallSpec;
+pub(crate) use spec::{CallSpec, FindCommit};
 pub(crate) use state::watchdog_ended;
 use state::{State, Step};
 

@@ -1,10 +1,11 @@
 //! The options of one call, with the manager's defaults filled in.
 
 use std::borrow::Cow;
+use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::backend::Holder;
+use crate::backend::{BoxFuture, Holder};
 use crate::error::{BackendError, LockError, LossReason};
 use crate::key::LockKey;
 use crate::options::{Mode, OnLost, Sharing};
@@ -43,8 +44,20 @@ pub(crate) struct CallSpec {
     pub(crate) marks: bool,
     /// The function is a transaction, which looks for its result in the database first.
     pub(crate) is_transaction: bool,
+    /// For a transaction that refuses. The caller takes it, so that the watchdog never owns a pool.
+    pub(crate) find_commit: Option<FindCommit>,
     /// The caller logs the backend's errors itself.
     pub(crate) has_own_log: bool,
+}
+
+/// Looks whether the database has the result of a transaction.
+#[derive(Clone)]
+pub(crate) struct FindCommit(pub(crate) Arc<dyn Fn() -> BoxFuture<bool> + Send + Sync>);
+
+impl fmt::Debug for FindCommit {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("FindCommit")
+    }
 }
 
 impl CallSpec {

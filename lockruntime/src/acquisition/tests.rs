@@ -35,6 +35,7 @@ pub(crate) fn spec(mode: Mode, wait: Option<u64>) -> CallSpec {
         marks: false,
         has_own_log: false,
         is_transaction: false,
+        find_commit: None,
         stuck_after: None,
         on_lost: OnLost::Cancel,
         wait: wait.map(ms),

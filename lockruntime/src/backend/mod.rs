@@ -189,6 +189,8 @@ pub(crate) use caller_connection::{CallerConnection, FindConnection, Pending, Re
 pub use capability::Capabilities;
 pub(crate) use capability::{NameHash, UrlNames};
 pub use durability::DurabilityProof;
+#[cfg(feature = "redis")]
+use durability::Proof;
 use export::{Entry, Export, Exported};
 pub use interrupted::{InterruptedKey, InterruptedList};
 pub use listing::{Check, CheckState, Inventory, Listed, Listing, LockState, ServerInfo};
@@ -377,6 +379,12 @@ pub trait Backend: fmt::Debug + Send + Sync + 'static {
     ) -> BoxFuture<Result<Replaced, BackendError>> {
         drop((record, replacement));
         Box::pin(std::future::ready(Err(unsupported("replacing results"))))
+    }
+
+    /// Waits until a failover would keep all that is stored. Only for backends of this crate.
+    #[doc(hidden)]
+    fn confirm_writes(&self) -> BoxFuture<Result<(), BackendError>> {
+        Box::pin(std::future::ready(Ok(())))
     }
 
     /// Describes the servers that store results. Only for backends of this crate.

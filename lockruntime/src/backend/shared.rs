@@ -110,6 +110,10 @@ macro_rules! forward {
             (**self).replace_result(record, replacement)
         }
 
+        fn confirm_writes(&self) -> BoxFuture<Result<(), BackendError>> {
+            (**self).confirm_writes()
+        }
+
         fn describe_servers(&self) -> BoxFuture<Result<Vec<Server>, BackendError>> {
             (**self).describe_servers()
         }

@@ -1,86 +1,187 @@
-//! Keeps a function with `on_interrupted = "refuse"` from starting on a backend that isn't known to
-//! keep its result, because a retry might then find nothing to refuse.
+//! Keeps a function with `on_interrupted = "refuse"` from starting before its mark is safe, because
+//! a retry might then find nothing to refuse.
 //!
-//! The check follows the lock, so that it concerns the server that has granted it. In a transaction,
-//! the refusal also follows the search for its result, so a replay is never refused. The attempt
-//! hasn't begun, so its release removes its mark.
+//! ```text
+//! lock ──► the server keeps its data ──► a failover would keep the mark ──► start
+//!   ▲                                             │ not in time, or the lock is gone
+//!   └───────── release, if the call may still wait ┘
+//! ```
+//!
+//! 1. Both checks follow the lock, so that they concern the server that has granted it.
+//! 2. The attempt hasn't begun, so its release removes its mark. The call can thus be dropped at
+//!    any point.
+//! 3. A queued call takes a new ticket for each attempt. That follows a failover which has lost the
+//!    lock, obeys a shutdown, and lets the key's other callers have their turns.
+//! 4. In a transaction, the refusal follows the search for its result, so a replay is never refused.
 
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::future::{Either, select};
+use futures_util::future::{self, Either, select};
 
-use crate::acquisition::{Acquisition, CallSpec};
+use super::lock_key::lock_key;
+use crate::acquisition::{Acquisition, CallSpec, FindCommit};
 use crate::error::{BackendError, BackendErrorKind, LockError};
 use crate::guard::{HeldLock, LockGuard};
 use crate::options::{Mode, OnInterrupted};
-use crate::os::clock;
+use crate::os::clock::{self, Moment};
 use crate::stored::OnceCall;
 use crate::timing::Timing;
 use crate::watchdog::Watchdog;
 
-pub(super) fn is_needed(spec: &CallSpec) -> bool {
+/// How long one ticket waits for replicas. It may have to sit out an earlier batch, and each may
+/// take 2 s.
+const CONFIRMATION_LIMIT: Duration = Duration::from_secs(5);
+/// With less of its wait left, a new ticket would time out as if the key were busy.
+const SHORTEST_RETRY: Duration = Duration::from_millis(100);
+/// After this time, a transaction looks whether it needs its replicas at all.
+const LOOKUP_DELAY: Duration = Duration::from_millis(250);
+
+/// Why a function can't start under its current lock.
+enum Obstacle {
+    /// A new ticket may succeed.
+    Passing(BackendError),
+    Final(BackendError),
+}
+
+pub(crate) fn is_needed(spec: &CallSpec) -> bool {
     let refuses = |call: &OnceCall| call.options.on_interrupted == Some(OnInterrupted::Refuse);
     spec.once.as_deref().is_some_and(refuses)
 }
 
 pub(super) fn is_proven(watchdog: &Watchdog, guard: &LockGuard) -> bool {
-    watchdog.is_durable(&guard.held_lock().first().acquisition.spec.record)
-}
-
-/// Checks the lock's server, and releases the lock if the call is refused.
-pub(super) async fn admit(watchdog: &Watchdog, guard: LockGuard) -> Result<LockGuard, LockError> {
     let lock = guard.held_lock();
     let acquisition = &lock.first().acquisition;
-    // With an earlier attempt's mark, the call fails as interrupted, which is more urgent.
-    let found_mark = (acquisition.spec.once.as_deref()).is_some_and(OnceCall::found_mark);
-    if !found_mark && let Err(problem) = check(watchdog, &guard, acquisition).await {
-        acquisition.durability_problem.get_or_init(|| problem);
+    watchdog.is_safe_at_once(&acquisition.spec.record, acquisition.since)
+}
+
+/// Waits until the call's mark is safe, and releases the lock if the call is refused.
+pub(super) async fn admit(
+    watchdog: &Watchdog,
+    mut guard: LockGuard,
+    find_commit: Option<FindCommit>,
+) -> Result<LockGuard, LockError> {
+    let until = find_end_of_wait(&guard.held_lock().first().acquisition);
+    loop {
+        let lock = guard.held_lock();
+        let acquisition = &lock.first().acquisition;
+        let spec = &acquisition.spec;
+        // With an earlier attempt's mark, the call fails as interrupted, which is more urgent.
+        if spec.once.as_deref().is_some_and(OnceCall::found_mark) {
+            return Ok(guard);
+        }
+        let Err(obstacle) = check(watchdog, &guard, acquisition, find_commit.as_ref()).await else {
+            return Ok(guard);
+        };
+        let left = until.since(clock::now());
+        match obstacle {
+            // Invariant 3.
+            Obstacle::Passing(_) if left >= SHORTEST_RETRY => {
+                let mut next = Box::new(spec.clone());
+                next.wait = spec.wait.map(|_| left);
+                // A release in the background holds the next ticket back, so that it doesn't find
+                // this one's mark.
+                drop(guard);
+                guard = lock_key(watchdog, next).await?;
+            }
+            Obstacle::Passing(problem) | Obstacle::Final(problem) => {
+                acquisition.durability_problem.get_or_init(|| problem);
+                // Invariant 4.
+                if !spec.is_transaction
+                    && let Err(error) = require(&lock)
+                {
+                    // This is awaited, because a program that exits at the error would leave the mark.
+                    drop(guard.release().await);
+                    return Err(error);
+                }
+                return Ok(guard);
+            }
+        }
     }
-    if !acquisition.spec.is_transaction
-        && let Err(error) = require(&lock)
-    {
-        // This is awaited, because a program that exits at the error would leave the mark.
-        drop(guard.release().await);
-        return Err(error);
+}
+
+/// Until when a call takes new tickets. Without a `wait`, that is a lease, as in any outage.
+fn find_end_of_wait(acquisition: &Acquisition) -> Moment {
+    let spec = &acquisition.spec;
+    match (spec.mode, spec.wait) {
+        (Mode::Queue, Some(wait)) => acquisition.since + wait,
+        (Mode::Queue, None) => clock::now() + spec.lease,
+        (Mode::Reject | Mode::Skip, _) => Moment::ZERO,
     }
-    Ok(guard)
 }
 
 async fn check(
     watchdog: &Watchdog,
     guard: &LockGuard,
     acquisition: &Acquisition,
-) -> Result<(), BackendError> {
+    find_commit: Option<&FindCommit>,
+) -> Result<(), Obstacle> {
     let spec = &acquisition.spec;
     let reply_timeout = watchdog.timing().first_reply_timeout();
-    let wait = match spec.mode {
-        Mode::Queue => spec.wait.unwrap_or(Duration::MAX),
-        Mode::Reject | Mode::Skip => Duration::ZERO,
-    };
-    let waited = clock::now().since(acquisition.since);
-    let left = wait.max(reply_timeout).saturating_sub(waited);
     // On a slow network, the answer takes as long as the lock's reply did, and may need a new
     // connection. A lease counts from its request, so its used part excludes the time in the queue.
     let round_trip = Timing::usable(spec.lease).saturating_sub(guard.remaining());
     let if_slow = round_trip.saturating_mul(3).min(guard.remaining());
     let longest = reply_timeout.saturating_mul(2).max(if_slow);
-    // The check gets what is left of the call's wait. A call that got its lock at the last moment
+    // Each step gets what is left of the call's wait. A call that got its lock at the last moment
     // still needs time for an answer.
-    let mut limit = left.clamp(reply_timeout / 2, longest);
-    if !spec.watchdog {
-        // Nothing renews this lease, so most of it must be left for the function.
-        limit = limit.min(guard.remaining() / 4);
-    }
-    let check = watchdog.check_durability(Arc::clone(&spec.record), limit);
-    match select(pin!(check), pin!(guard.lost())).await {
+    let limit_to = |shortest: Duration, longest: Duration| {
+        let wait = match spec.mode {
+            Mode::Queue => spec.wait.unwrap_or(Duration::MAX),
+            Mode::Reject | Mode::Skip => Duration::ZERO,
+        };
+        let waited = clock::now().since(acquisition.since);
+        let left = wait.max(reply_timeout).saturating_sub(waited);
+        let limit = left.clamp(shortest, longest);
+        if spec.watchdog {
+            limit
+        } else {
+            // Nothing renews this lease, so most of it must be left for the function.
+            limit.min(guard.remaining() / 4)
+        }
+    };
+    let steps = async {
+        if !watchdog.is_durable(&spec.record) {
+            let limit = limit_to(reply_timeout / 2, longest);
+            let checked = watchdog.check_durability(Arc::clone(&spec.record), limit);
+            checked.await.map_err(Obstacle::Final)?;
+        }
+        let limit = limit_to(reply_timeout, longest.max(CONFIRMATION_LIMIT));
+        let confirmed = watchdog.confirm_mark(&spec.record, acquisition.ticket, limit);
+        confirmed.await.map_err(|error| {
+            if error.kind() == BackendErrorKind::NotReplicated {
+                Obstacle::Passing(error)
+            } else {
+                Obstacle::Final(error)
+            }
+        })
+    };
+    let not_ready = |message| BackendError::new(BackendErrorKind::NotReady, message);
+    let committed = pin!(await_commit(find_commit));
+    match select(pin!(steps), select(pin!(guard.lost()), committed)).await {
         Either::Left((checked, _)) => checked,
-        Either::Right(_) => Err(BackendError::new(
-            BackendErrorKind::NotReady,
-            "the lock ended before the backend had answered whether it keeps its data; try again",
-        )),
+        Either::Right((Either::Left(_), _)) => Err(Obstacle::Passing(not_ready(
+            "the lock ended before the backend had confirmed that it keeps this call's mark, so \
+             the function didn't start; try again",
+        ))),
+        // The transaction replays its result, so this error only shows if that has just gone.
+        Either::Right((Either::Right(_), _)) => Err(Obstacle::Final(not_ready(
+            "the stored result ended while this call was waiting to read it; try again",
+        ))),
     }
+}
+
+/// Completes if the call is a transaction whose result is committed. The lock keeps that from
+/// changing, so one look is enough, and no connection of the pool is held after it.
+async fn await_commit(find_commit: Option<&FindCommit>) {
+    if let Some(find_commit) = find_commit {
+        clock::sleep(LOOKUP_DELAY).await;
+        if (find_commit.0)().await {
+            return;
+        }
+    }
+    future::pending().await
 }
 
 /// Fails if the call that holds `lock` must not start its function.

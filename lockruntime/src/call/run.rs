@@ -491,12 +491,13 @@ pub(crate) async fn enter(watchdog: &Watchdog, specs: CallSpecs) -> Result<Enter
 /// Acquires one lock, whatever the call chain holds.
 pub(crate) async fn acquire(
     watchdog: &Watchdog,
-    spec: Box<CallSpec>,
+    mut spec: Box<CallSpec>,
 ) -> Result<LockGuard, LockError> {
     let is_checked = durability::is_needed(&spec);
+    let find_commit = spec.find_commit.take();
     let mut guard = lock_key(watchdog, spec).await?;
     if is_checked && !durability::is_proven(watchdog, &guard) {
-        guard = Box::pin(durability::admit(watchdog, guard)).await?;
+        guard = Box::pin(durability::admit(watchdog, guard, find_commit)).await?;
     }
     guard.start_work();
     Ok(guard)

@@ -46,6 +46,7 @@ type Start = fn(Arc<dyn Backend>, Settings) -> std::io::Result<Watchdog>;
 /// | Authenticate to Sentinel | [`sentinel_credentials`] |
 /// | Set TLS certificates | [`tls`] |
 /// | Wait for replication | [`confirm_replicas`] |
+/// | State the settings that a Redis hides | [`assume_appendfsync_always`] |
 /// | Accept a Redis that can lose results | [`check_durability`] |
 /// | Namespace and shorten keys | [`app`], [`environment`], [`key_limit`] |
 /// | Set defaults for calls | [`lease`], [`wait`], [`max_waiters`] |
@@ -57,6 +58,7 @@ type Start = fn(Arc<dyn Backend>, Settings) -> std::io::Result<Watchdog>;
 /// | Create the manager | [`build`] |
 ///
 /// [`app`]: Self::app
+/// [`assume_appendfsync_always`]: Self::assume_appendfsync_always
 /// [`backend`]: Self::backend
 /// [`build`]: Self::build
 /// [`check_durability`]: Self::check_durability
@@ -226,10 +228,10 @@ impl LockManagerBuilder {
     /// Sets whether calls with `on_interrupted = "refuse"` need a Redis that
     /// [keeps its data](crate::guide::redis#durability). Defaults to `true`.
     ///
-    /// Such a call fails before its function starts, unless its master's `INFO` shows a finished
-    /// append-only file and `noeviction`. Set `false` only if your provider is durable in another
-    /// way or hides those fields, or if you accept that **a retry pays again after Redis has lost a
-    /// result**.
+    /// Such a call only starts if its master has a finished append-only file, `appendfsync always`
+    /// and `noeviction`, and once [a replica has its mark](crate::guide::redis#replicas). `false`
+    /// turns all of that off. Set it only if your provider is durable in another way or hides the
+    /// fields of `INFO`, or if you accept that **a retry pays again after Redis has lost a result**.
     pub fn check_durability(mut self, checks: bool) -> Self {
         self.check_durability = Some(checks);
         self

@@ -123,6 +123,7 @@ impl LockManager {
             once: None,
             marks: false,
             is_transaction: false,
+            find_commit: None,
             has_own_log: options.has_own_log,
         })
     }

@@ -88,6 +88,11 @@ pub(super) struct Storage {
     #[cfg(any(feature = "postgres-no-provider", feature = "tls-no-provider"))]
     pub(super) tls: Option<TlsSettings>,
     pub(super) confirm_replicas: Option<usize>,
+    #[cfg_attr(
+        not(feature = "redis"),
+        expect(dead_code, reason = "other backends ignore it")
+    )]
+    pub(super) is_fsync_stated: bool,
     #[cfg(any(feature = "postgres-no-provider", feature = "redis"))]
     pub(super) min_wait: crate::backend::patience::MinWait,
 }
@@ -148,6 +153,7 @@ impl Storage {
             return Err(lock_url::without("rediss", "tls"));
         }
         let settings = redis_url::Settings {
+            is_fsync_stated: self.read_fsync_statement()?,
             credentials: self.credentials,
             sentinel_credentials: self.sentinel_credentials,
             #[cfg(feature = "tls-no-provider")]
@@ -157,6 +163,19 @@ impl Storage {
         };
         let (backend, database) = redis_url::open(url, settings)?;
         Ok(Opened { backend, database })
+    }
+
+    /// Whether the builder or the environment states that the servers have `appendfsync always`.
+    #[cfg(feature = "redis")]
+    fn read_fsync_statement(&self) -> Result<bool, ConfigError> {
+        match super::variable::variable("LOCK_APPENDFSYNC")? {
+            None => Ok(self.is_fsync_stated),
+            Some(value) if value.eq_ignore_ascii_case("always") => Ok(true),
+            Some(_) => Err(ConfigError::new(
+                "LOCK_APPENDFSYNC can only be `always`, which states that your Redis servers have \
+                 `appendfsync always` and `no-appendfsync-on-rewrite no`; unset it if they don't",
+            )),
+        }
     }
 
     #[cfg(not(feature = "redis"))]
@@ -198,7 +217,9 @@ impl Storage {
     fn given(&mut self) -> Result<Option<Opened>, ConfigError> {
         #[cfg(feature = "redis")]
         if let Some(client) = &self.client {
-            let backend = RedisBackend::from_client(client, self.credentials.take())?;
+            let is_fsync_stated = self.read_fsync_statement()?;
+            let credentials = self.credentials.take();
+            let backend = RedisBackend::from_client(client, credentials, is_fsync_stated)?;
             let database = client.get_connection_info().redis_settings().db();
             return Ok(Some(Opened {
                 backend: Arc::new(backend),

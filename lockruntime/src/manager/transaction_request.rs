@@ -194,6 +194,9 @@ impl<D: Driver> Locked<D> {
         first.map_or(Ok(()), transaction::check)?;
         if let CallSpecs::One(spec) = &mut self.specs {
             spec.is_transaction = true;
+            if crate::call::durability::is_needed(spec) {
+                spec.find_commit = Some(self.database.build_commit_lookup(&spec.record));
+            }
         }
         let (progress, database) = (Progress::default(), self.database);
         let transaction = Box::pin(async {

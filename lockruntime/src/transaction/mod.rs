@@ -61,6 +61,7 @@
 
 mod borrowed;
 mod cleanup;
+mod commit_lookup;
 mod database;
 mod driver;
 pub mod drivers;

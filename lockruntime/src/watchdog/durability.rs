@@ -5,9 +5,10 @@ use std::time::Duration;
 
 use super::Watchdog;
 use crate::backend::{Backend, BackendError, BackendErrorKind, BoxFuture, DurabilityProof};
-use crate::os::clock;
+use crate::os::clock::{self, Moment};
 use crate::os::mutex::lock;
 use crate::telemetry;
+use crate::token::OwnerToken;
 
 const IN_MEMORY: &str = "LOCK_URL is memory://, but a call has on_interrupted = \"refuse\". Its \
     results are lost when this process exits, and other instances don't see them, so a retry can pay \
@@ -47,7 +48,27 @@ impl Watchdog {
     /// Whether this lock's server is known to keep its data, or needs no check.
     pub(crate) fn is_durable(&self, record: &str) -> bool {
         let proof = lock(&self.0.durability.0).clone();
-        proof.is_some_and(|proof| proof.covers(record))
+        proof.is_some_and(|proof| proof.0.covers(record))
+    }
+
+    /// Whether a call that started at `since` needs neither a check nor a confirmation.
+    pub(crate) fn is_safe_at_once(&self, record: &str, since: Moment) -> bool {
+        let proof = lock(&self.0.durability.0).clone();
+        proof.is_some_and(|proof| proof.0.is_safe_at_once(record, since))
+    }
+
+    /// After a passed check, waits for at most `limit` until a failover would keep this ticket's mark.
+    pub(crate) async fn confirm_mark(
+        &self,
+        record: &Arc<str>,
+        ticket: OwnerToken,
+        limit: Duration,
+    ) -> Result<(), BackendError> {
+        let proof = lock(&self.0.durability.0).clone();
+        match proof.and_then(|proof| proof.0.confirm_mark(record, ticket, limit)) {
+            Some(confirmation) => self.call(|_| confirmation).await,
+            None => Ok(()),
+        }
     }
 
     /// Checks this lock's server. If it gives no answer within `limit`, the error is transient.

@@ -53,11 +53,10 @@ impl RedisServer {
         Self::with(Settings::default())
     }
 
-    /// Starts a server with an append-only file, which calls that refuse need.
+    /// Starts a server with an append-only file and `appendfsync always`, which calls that refuse need.
     #[must_use]
     pub fn start_durable() -> Self {
-        // The file survives `kill -9` without `fsync`, which would only slow the test down.
-        Self::with(Settings::default().append_only().line("appendfsync no"))
+        Self::with(Settings::default().append_only())
     }
 
     /// A server with these settings.

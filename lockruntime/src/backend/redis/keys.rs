@@ -69,6 +69,11 @@ pub(super) fn of_holders(record: &str) -> [String; HOLDERS] {
     [record, holders, records]
 }
 
+/// The key of a lock's marks.
+pub(super) fn marks(record: &str) -> String {
+    format!("lib_mutex_queue:{{{record}}}:m")
+}
+
 /// The record's key, from any key that only exists while somebody holds the lock or waits for it.
 pub(super) fn record_of(name: &str) -> Option<&str> {
     match name.strip_prefix("lib_mutex_queue:{") {

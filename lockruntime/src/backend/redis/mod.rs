@@ -16,6 +16,7 @@ mod label;
 mod node;
 mod once;
 mod operating;
+mod proof;
 #[cfg(feature = "quorum")]
 pub mod quorum;
 mod recent;
@@ -60,6 +61,7 @@ use crate::os::clock::{self, Moment, millis_up};
 use connect::{Connection, Route, Topology};
 #[cfg(feature = "quorum")]
 pub(crate) use node::{CopyReply, Node, NodeReply, Removal, RemoveLock, RemovePlace};
+use proof::RedisProof;
 use recent::{Recent, RecentRelease};
 use renewal::Renewal;
 use replicas::Replicas;
@@ -529,11 +531,14 @@ impl Backend for RedisBackend {
         let record = record.to_owned();
         Box::pin(async move {
             shared.topology.await_durability(&record).await?;
-            let shared = Arc::downgrade(&shared);
-            Ok(DurabilityProof::new(move |record| {
-                (shared.upgrade()).is_some_and(|shared| shared.topology.is_durable(record))
-            }))
+            let proof = RedisProof(Arc::downgrade(&shared));
+            Ok(DurabilityProof(Arc::new(proof)))
         })
+    }
+
+    fn confirm_writes(&self) -> BoxFuture<Result<(), BackendError>> {
+        let shared = Arc::clone(&self.shared);
+        Box::pin(async move { shared.confirm_writes().await })
     }
 
     fn list(&self, listing: Listing) -> BoxFuture<Result<Inventory, BackendError>> {

@@ -116,12 +116,14 @@ impl RedisShared {
 
     /// Adds what would be wrong with a replica after its promotion to the error that it is one.
     async fn add_replica_problems(&self, error: BackendError) -> BackendError {
-        if let Some(supervisor) = self.topology.single()
-            && let Some(problem) = supervisor.find_replica_problem(CONNECT_LIMIT).await
-        {
-            return BackendError::new(error.kind(), format!("{error}. It also {problem}"));
+        let Some(supervisor) = self.topology.single() else {
+            return error;
+        };
+        let problems = supervisor.find_replica_problems(CONNECT_LIMIT).await;
+        if problems.is_empty() {
+            return error;
         }
-        error
+        BackendError::new(error.kind(), format!("{error}. {}", problems.join(". ")))
     }
 
     /// Checks each server that has locks.
@@ -139,7 +141,8 @@ impl RedisShared {
         for (address, connection) in masters {
             servers.push(match connection {
                 Ok(connection) => {
-                    let mut info = server_info::collect(&connection, listing).await;
+                    let has_once = !self.topology.is_node();
+                    let mut info = server_info::collect(&connection, listing, has_once).await;
                     if let Some(record) = self.topology.unused_record(&address, &trial::name()) {
                         server_info::check_default_user(&mut info, &connection, &record).await;
                     }

@@ -280,6 +280,13 @@ pub(super) fn sequence(value: &Value) -> Option<&[Value]> {
     value.as_sequence()
 }
 
+/// A value by its name, in a sentinel's reply.
+#[cfg(feature = "sentinel")]
+pub(super) fn field<'a>(fields: &'a Value, name: &str) -> Option<&'a Value> {
+    let mut pairs = sequence(fields)?.as_chunks().0.iter();
+    pairs.find_map(|[key, value]| (text(key) == Some(name)).then_some(value))
+}
+
 fn bytes(value: &Value) -> Option<&[u8]> {
     match value {
         Value::BulkString(bytes) => Some(bytes),

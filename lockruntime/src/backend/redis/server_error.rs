@@ -411,6 +411,14 @@ pub(super) fn is_withheld(error: &RedisError) -> bool {
     message(error).is_some() && !kind_of(error).is_transient()
 }
 
+/// The error, if one reply of a pipeline is one.
+pub(super) fn in_reply(reply: &redis::Value) -> Option<RedisError> {
+    match reply {
+        redis::Value::ServerError(error) => Some(error.clone().into()),
+        _ => None,
+    }
+}
+
 /// Whether the tables have this message.
 pub(super) fn is_known(text: &str) -> bool {
     row(text).is_some()

@@ -1,15 +1,16 @@
 //! Collects what an operator wants to know about one server: version, memory, persistence, replicas, clock, rights, and keys of
 //! locks that never expire.
 
-use std::collections::HashMap;
 use std::time::Duration;
 
 use redis::{FromRedisValue, Value};
 
-use super::connect::Connection;
+use super::connect::{Connection, SideConnection};
+use super::durability::fsync::{Fsync, SET_BOTH, SHOW_OR_STATE};
 use super::durability::verdict::{
     File, REFUSALS, RETRY_REWRITE, STOP_EVICTION, TURN_ON, Verdict, WAIT,
 };
+use super::durability::wait_right::{WAIT_IS_REFUSED, may_wait};
 use super::info::{MEMORY, ROLE, VERSION};
 use super::{keys, reply, scan, server_error};
 use crate::backend::CheckState::{Bad, Good, Unknown, Warning};
@@ -26,8 +27,12 @@ const SHOW: &str = "Ask your provider to show it";
 /// How many times the round trip is measured.
 const PINGS: u32 = 5;
 
-/// Checks one server.
-pub(super) async fn collect(connection: &Connection, listing: &Listing) -> ServerInfo {
+/// Checks one server. `has_once`: it may store results, as a node of a quorum doesn't.
+pub(super) async fn collect(
+    connection: &Connection,
+    listing: &Listing,
+    has_once: bool,
+) -> ServerInfo {
     let mut info = ServerInfo::of(connection.address());
     if connection.has_strict_proxy().await != Some(false) {
         let result = format!(
@@ -42,8 +47,10 @@ pub(super) async fn collect(connection: &Connection, listing: &Listing) -> Serve
     match read_info(connection).await {
         Ok(text) => {
             add_info(&mut info, &text);
-            if super::info::field(&text, "aof_enabled") == Some("1") {
-                add_fsync(&mut info, connection).await;
+            if has_once && super::info::field(&text, "aof_enabled") == Some("1") {
+                let mut side = SideConnection::beside(connection);
+                add_fsync(&mut info, &mut side).await;
+                add_wait(&mut info, &mut side).await;
             }
         }
         Err(message) => info.add("server", Unknown, format!("{message}. {REFUSALS}")),
@@ -163,7 +170,7 @@ fn describe_persistence(text: &str, file: Option<File>) -> (CheckState, String) 
                 "no append-only file (last snapshot: {}); the server loses its locks when it \
                  restarts, so two calls may run at the same time. It also loses the results and \
                  marks of `once` since its last snapshot, so a retry may pay again. To keep them, \
-                 {TURN_ON}, and for payments CONFIG SET appendfsync always. Then {WAIT}. {REFUSALS}",
+                 {TURN_ON}, and for payments {SET_BOTH}. Then {WAIT}. {REFUSALS}",
                 field("rdb_last_bgsave_status").unwrap_or_default()
             ),
         ),
@@ -196,28 +203,44 @@ fn describe_persistence(text: &str, file: Option<File>) -> (CheckState, String) 
     }
 }
 
-/// Says what a power failure can lose, if the user may ask. Every setting is good, because calls
-/// that refuse pass them all.
-async fn add_fsync(info: &mut ServerInfo, connection: &Connection) {
-    let mut command = redis::cmd("CONFIG");
-    command.arg("GET").arg("appendfsync");
-    let Some(Ok(reply)) = connection.within(LIMIT, connection.send(&command)).await else {
-        return;
+/// Says whether a power failure can lose a write that the server has confirmed.
+async fn add_fsync(info: &mut ServerInfo, side: &mut SideConnection) {
+    let (state, result) = match Fsync::read(side).await {
+        Some(Fsync::Always) => (Good, "appendfsync always".to_owned()),
+        Some(Fsync::Stated) => (
+            Good,
+            "appendfsync always, as you have stated; the server doesn't show it".to_owned(),
+        ),
+        Some(Fsync::Later(settings)) => (
+            Warning,
+            format!(
+                "{settings}: a power failure can lose the latest results and marks, so a retry may \
+                 pay again. On each master and replica, {SET_BOTH}, and then change the \
+                 configuration file. {REFUSALS}"
+            ),
+        ),
+        Some(Fsync::Hidden) => (
+            Unknown,
+            format!("CONFIG GET doesn't show appendfsync; {SHOW_OR_STATE}. {REFUSALS}"),
+        ),
+        None => (
+            Unknown,
+            format!(
+                "a second connection got no reply to CONFIG GET; check maxclients, and any proxy. \
+                 {REFUSALS}"
+            ),
+        ),
     };
-    let settings = HashMap::<String, String>::from_redis_value(reply).unwrap_or_default();
-    let Some(setting) = settings.get("appendfsync") else {
-        return;
-    };
-    let result = if setting == "always" {
-        "appendfsync always".to_owned()
-    } else {
-        format!(
-            "appendfsync {setting}: a power failure can lose the latest results and marks, so a \
-             retry may pay again. For payments, run CONFIG SET appendfsync always on each master \
-             and replica, and then change the configuration file"
-        )
-    };
-    info.add("fsync", Good, result);
+    info.add("fsync", state, result);
+}
+
+/// Reports a missing permission also without replicas, because the first one would stop payments.
+async fn add_wait(info: &mut ServerInfo, side: &mut SideConnection) {
+    match may_wait(side).await {
+        Some(true) => {}
+        Some(false) => info.add("wait", Warning, WAIT_IS_REFUSED),
+        None => info.add("wait", Unknown, "a second connection got no reply to WAIT"),
+    }
 }
 
 /// Adds a warning if the default user may not write a lock's keys. Some versions check that user's
@@ -277,13 +300,19 @@ fn replicas(info: &mut ServerInfo, text: &str, count: &str) {
         let result = "0: no server can take over if this one fails";
         info.add("replicas", Good, result);
     } else if late.is_empty() {
-        let result = format!("{all}, none lagging by more than {LAG} s");
+        let mut result = format!("{all}, none lagging by more than {LAG} s");
+        // This is no warning, because it loses nothing.
+        if all == 1 {
+            result += ". Keep two, because with one, calls with \"refuse\" pause while it is in \
+                       trouble, and after a failover";
+        }
         info.add("replicas", Good, result);
     } else {
         let (count, late) = (late.len(), late.join(", "));
         let result = format!(
             "{count} lagging by more than {LAG} s: {late}; if this server fails, the most recent \
-             locks, results and marks will be lost. Check the replicas' load and their network"
+             locks and results can be lost, and calls with \"refuse\" pause unless another replica \
+             confirms their marks. Check the replicas' load and their network"
         );
         info.add("replicas", Warning, result);
     }

@@ -32,6 +32,7 @@ pub(crate) struct Servers {
     pub(crate) counter_life: Option<Duration>,
     /// Whether to subscribe to handoff messages.
     pub(crate) subscribe: bool,
+    pub(crate) is_fsync_stated: bool,
     pub(crate) min_wait: MinWait,
 }
 
@@ -55,6 +56,7 @@ impl Servers {
             replicas: None,
             counter_life: None,
             subscribe: true,
+            is_fsync_stated: false,
             min_wait: MinWait::default(),
         })
     }
@@ -133,6 +135,7 @@ impl Servers {
         let mut endpoint = Endpoint::new(info, supplier);
         endpoint.subscribes = self.subscribe;
         endpoint.min_wait = self.min_wait;
+        endpoint.is_fsync_stated = self.is_fsync_stated;
         endpoint.confirms_replicas = self.replicas.is_some();
         #[cfg(feature = "tls-no-provider")]
         if let Some(trust) = &self.trust {
@@ -162,10 +165,12 @@ impl RedisBackend {
     pub(crate) fn from_client(
         client: &Client,
         credentials: Option<CredentialsSource>,
+        is_fsync_stated: bool,
     ) -> Result<Self, ConfigError> {
         let server = client.get_connection_info().clone();
         refuse_slipped_passwords(&server)?;
-        let endpoint = Endpoint::new(server, credentials.map(Supplier::new));
+        let mut endpoint = Endpoint::new(server, credentials.map(Supplier::new));
+        endpoint.is_fsync_stated = is_fsync_stated;
         let topology = Topology::new(Source::Server(Box::new(endpoint)));
         Ok(Self::on(topology, None, None))
     }

@@ -27,6 +27,7 @@ pub(crate) struct Settings {
     #[cfg(feature = "tls-no-provider")]
     pub(crate) tls: Option<TlsSettings>,
     pub(crate) confirm_replicas: Option<usize>,
+    pub(crate) is_fsync_stated: bool,
     pub(crate) min_wait: MinWait,
 }
 
@@ -270,6 +271,7 @@ impl Location {
         servers.counter_life = self.counter_life;
         servers.subscribe = self.subscribe;
         servers.min_wait = self.settings.min_wait;
+        servers.is_fsync_stated = self.settings.is_fsync_stated;
         servers.replicas = self.confirm_replicas.filter(|replicas| *replicas > 0);
         match &self.kind {
             Kind::One => {

@@ -699,6 +699,7 @@ impl World {
             marks: once,
             has_own_log: false,
             is_transaction: false,
+            find_commit: None,
             stuck_after: None,
             on_lost: OnLost::Cancel,
             wait,

@@ -11,6 +11,7 @@ use redis::aio::MultiplexedConnection;
 use redis::{Cmd, ErrorKind, RedisError, Value};
 use tokio::sync::Notify;
 
+use super::endpoint::Endpoint;
 use super::group::{Member, Outcome};
 use super::liveness::Liveness;
 use super::server_clock::ServerClock;
@@ -40,6 +41,8 @@ pub(in crate::backend::redis) struct Connection {
     /// A second connection for `WAIT`, which blocks every request behind it.
     wait_connection: Option<WaitConnection>,
     wait_silence: Silence,
+    /// Leads to the same server, for a `SideConnection`. `None` on the connection of a runtime.
+    pub(super) endpoint: Option<Box<Endpoint>>,
     pub(in crate::backend::redis) liveness: Arc<Liveness>,
     /// Notified when a request is late, so that `upkeep` checks the connection.
     check_requested: Notify,
@@ -88,6 +91,7 @@ impl Connection {
             transport,
             wait_connection: wait_connection.map(WaitConnection::new),
             wait_silence: Silence::default(),
+            endpoint: None,
             liveness,
             check_requested: Notify::new(),
             check_sent: AtomicU64::new(0),

@@ -70,6 +70,8 @@ pub(in crate::backend::redis) struct Endpoint {
     pub(in crate::backend::redis) subscribes: bool,
     /// Whether to open a second connection for `WAIT`.
     pub(in crate::backend::redis) confirms_replicas: bool,
+    /// Whether the user has stated the settings of `fsync` for a server that hides them.
+    pub(in crate::backend::redis) is_fsync_stated: bool,
     pub(in crate::backend::redis) min_wait: MinWait,
     #[cfg(feature = "tls-no-provider")]
     tls: Option<Tls>,
@@ -116,6 +118,7 @@ impl Endpoint {
             login: Login { settings, supplier },
             subscribes: true,
             confirms_replicas: false,
+            is_fsync_stated: false,
             min_wait: MinWait::default(),
             #[cfg(feature = "tls-no-provider")]
             tls: None,

@@ -1,5 +1,7 @@
 //! Why an attempt to connect failed.
 
+use std::sync::Arc;
+
 use redis::RedisError;
 
 use crate::backend::redis::rights::Missing;
@@ -35,8 +37,8 @@ pub(in crate::backend::redis) enum Failure {
     /// The user may connect, but lacks rights that every lock needs.
     Rights(Missing),
     /// The server at this address is a replica. Its host name may soon resolve to the master.
-    /// The text says how it could lose data after a promotion.
-    Replica(Box<Health>, Option<String>),
+    /// The text is its reply to `INFO`, which shows how it could lose data after a promotion.
+    Replica(Box<Health>, Option<Arc<str>>),
     /// None of the possible masters is one. A failover may still be running.
     NoMaster,
     /// The address of a cluster's node has gone to a server outside that cluster.

@@ -19,11 +19,14 @@ mod login;
 mod plain_connection;
 #[cfg(any(feature = "cluster", feature = "sentinel"))]
 mod queries;
+#[cfg(feature = "sentinel")]
+mod replica_views;
 mod route;
 mod runtime_connections;
 #[cfg(feature = "sentinel")]
 mod sentinel;
 mod server_clock;
+mod side_connection;
 mod silence;
 mod slowdown;
 mod strict_proxy;
@@ -47,5 +50,6 @@ pub(super) use route::Route;
 pub(super) use runtime_connections::{RuntimeConnections, is_same};
 #[cfg(feature = "sentinel")]
 pub(super) use sentinel::Sentinels;
-pub(super) use supervisor::{Source, Supervisor};
+pub(super) use side_connection::SideConnection;
+pub(super) use supervisor::{Source, Supervisor, Unconfirmed, Written};
 pub(super) use topology::Topology;

@@ -33,9 +33,12 @@ use super::endpoint::Endpoint;
 use super::failure::Failure;
 use super::group_ids::GroupIds;
 use super::queries::Queries;
+use super::replica_views::ReplicaViews;
 use super::subscriber;
 use crate::backend::BackendErrorKind;
-use crate::backend::redis::{reply, server_error};
+use crate::backend::redis::durability::promotion::Replica;
+use crate::backend::redis::reply::{self, field};
+use crate::backend::redis::server_error;
 use crate::net::lock_url::slipped::hide_password;
 use crate::os::clock::{self, Moment};
 use crate::os::mutex::lock;
@@ -71,6 +74,7 @@ pub(in crate::backend::redis) struct Sentinels {
     /// An endpoint with the user and settings of the servers.
     server: Endpoint,
     known: watch::Sender<Known>,
+    pub(super) replicas: ReplicaViews,
     /// An announcement should be checked soon.
     check: Notify,
     queries: Queries,
@@ -172,6 +176,7 @@ struct Reply {
     ids: Vec<String>,
     /// How many sentinels its group has, at least.
     group: usize,
+    replicas: Vec<Replica>,
 }
 
 /// The masters that different sentinels name, and how many sentinels there are (invariant 2). `addresses`: how many were queried.
@@ -203,6 +208,7 @@ impl Sentinels {
             more: Notify::new(),
             server,
             known: watch::Sender::default(),
+            replicas: ReplicaViews::default(),
             check: Notify::new(),
             queries: Queries::default(),
         }
@@ -326,6 +332,7 @@ impl Sentinels {
         let ids = masters.iter().flat_map(|reply| &reply.ids);
         self.ids.learn(ids.cloned());
         self.ids.report_strangers(&self.name);
+        self.learn_replicas(&masters, sentinels.len());
         if masters.is_empty() {
             return Err(match failure {
                 _ if replied > 0 => Failure::UnknownMaster,
@@ -342,6 +349,21 @@ impl Sentinels {
         Ok(masters)
     }
 
+    /// Keeps what these replies say about the replicas of the newest master.
+    fn learn_replicas(&self, replies: &[Reply], addresses: usize) {
+        let (masters, sentinels) = votes(replies, addresses);
+        let known = self.known.borrow().master();
+        let Some(Master { address, .. }) = newest(known.into_iter().chain(masters.clone())).pop()
+        else {
+            return self.replicas.distrust();
+        };
+        let votes = masters.iter().filter(|it| it.address == address).count();
+        let agreeing = replies.iter().filter(|it| it.master.address == address);
+        let lists = agreeing.map(|it| it.replicas.clone()).collect();
+        let (host, port) = address;
+        (self.replicas).learn(format!("{host}:{port}"), lists, votes > sentinels / 2);
+    }
+
     async fn query(&self, sentinel: &Endpoint) -> Result<Option<Reply>, Failure> {
         let (mut connection, _) = sentinel.connect().await?;
         let mut all = Pipeline::new();
@@ -352,9 +374,10 @@ impl Sentinels {
         all.cmd("SENTINEL").arg("MASTER").arg(&self.master);
         all.cmd("SENTINEL").arg("SENTINELS").arg(&self.master);
         all.cmd("SENTINEL").arg("MYID");
+        all.cmd("SENTINEL").arg("REPLICAS").arg(&self.master);
         all.ignore_errors();
-        let replies = connection.send_packed_commands(&all, 0, 4).await?;
-        let [master, fields, others, id] = replies.as_slice() else {
+        let replies = connection.send_packed_commands(&all, 0, 5).await?;
+        let [master, fields, others, id, replicas] = replies.as_slice() else {
             return Ok(None);
         };
         if let Value::ServerError(error) = master {
@@ -397,6 +420,7 @@ impl Sentinels {
             others: others.unwrap_or_default(),
             ids,
             group,
+            replicas: Replica::read_all(replicas),
         }))
     }
 
@@ -580,12 +604,6 @@ fn address(host: &str, port: &str) -> Option<Address> {
     Some((host.to_owned(), port.parse().ok()?))
 }
 
-/// A value by its name.
-fn field<'a>(fields: &'a Value, name: &str) -> Option<&'a Value> {
-    let mut pairs = reply::sequence(fields)?.as_chunks().0.iter();
-    pairs.find_map(|[key, value]| (reply::text(key) == Some(name)).then_some(value))
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -622,6 +640,7 @@ mod tests {
             others: Vec::new(),
             ids: Vec::new(),
             group: 3,
+            replicas: Vec::new(),
         };
         let count = |replies: &[Reply], addresses| {
             let (masters, sentinels) = votes(replies, addresses);

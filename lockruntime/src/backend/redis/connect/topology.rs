@@ -5,10 +5,11 @@ use std::time::Duration;
 #[cfg(feature = "cluster")]
 use super::cluster::{Cluster, slot_of};
 use super::connection::Addressed;
-use super::supervisor::{Source, Supervisor};
+use super::supervisor::{Source, Supervisor, Unconfirmed, Written};
 use crate::backend::patience::MinWait;
 use crate::backend::{BackendError, Notifier};
 use crate::health::Health;
+use crate::os::clock::Moment;
 
 /// How long a health check waits for a connection.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(1);
@@ -130,6 +131,51 @@ impl Topology {
             #[cfg(feature = "cluster")]
             Self::Cluster(cluster) => cluster.await_durability(slot_of(record)).await,
         }
+    }
+
+    /// Whether the mark of a call that started at `since` is safe as soon as it is granted.
+    pub(in crate::backend::redis) fn is_safe_at_once(&self, since: Moment) -> bool {
+        (self.single()).is_some_and(|supervisor| supervisor.durability.is_safe_at_once(since))
+    }
+
+    /// Makes one attempt to confirm a mark on its current master.
+    pub(in crate::backend::redis) async fn confirm_mark(
+        &self,
+        mark: &Written,
+    ) -> Result<(), Unconfirmed> {
+        match self {
+            Self::Single(supervisor) => supervisor.confirm_mark(mark).await,
+            #[cfg(feature = "cluster")]
+            Self::Cluster(cluster) => {
+                let supervisor = cluster.supervisor_of(slot_of(&mark.record));
+                let supervisor = supervisor.ok_or(Unconfirmed::OtherMaster)?;
+                supervisor.confirm_mark(mark).await
+            }
+        }
+    }
+
+    /// Makes one attempt to confirm what the master at `address` has, however durable it is.
+    pub(in crate::backend::redis) async fn confirm_at(
+        &self,
+        address: &str,
+        written: &Written,
+    ) -> Result<(), Unconfirmed> {
+        match self {
+            Self::Single(supervisor) => {
+                let _ = address;
+                supervisor.confirm(written).await
+            }
+            #[cfg(feature = "cluster")]
+            Self::Cluster(cluster) => match cluster.supervisor(address) {
+                Ok(supervisor) => supervisor.confirm(written).await,
+                Err(failure) => Err(Unconfirmed::Failed(failure.into_error(address))),
+            },
+        }
+    }
+
+    /// Whether the server is one node of a quorum, which has no `once`.
+    pub(in crate::backend::redis) fn is_node(&self) -> bool {
+        self.single().is_some_and(|supervisor| supervisor.is_node)
     }
 
     /// Keeps the connections open, forever.

@@ -1,28 +1,37 @@
-//! Finds out from `INFO` whether a master keeps the results and marks of `once`.
+//! Finds out from `INFO` and `CONFIG GET` whether a master keeps the results and marks of `once`.
 //!
 //! Each supervisor has a [`Monitor`], which sends nothing until a call that refuses has started it.
 //!
-//! 1. Only the supervisor's task sends `INFO`. Calls read the verdict or wait for one, so each of
-//!    them can be dropped.
+//! 1. Only the supervisor's task asks. Calls read the verdict or wait for one, so each of them can
+//!    be dropped.
 //! 2. A verdict holds until its connection is replaced, because the next connection may lead to
 //!    another `run_id`. A connection that is only closed has no successor that could have granted a
 //!    lock, so the calls that got theirs on it still start.
 //! 3. What is known of the file passes on to the next verdict with the same `run_id`, which
 //!    discards a finished file if the server has been a replica in between.
 //! 4. Silence, and a server that is loading, change nothing.
+//! 5. A mark is only safe without a confirmation if the URL names one server, that server has no
+//!    replica, and it has granted the lock. A call that is older than the connection may have its
+//!    lock from another server.
 
+pub(super) mod fsync;
+pub(super) mod promotion;
 pub(super) mod verdict;
+pub(super) mod wait_right;
 
 use std::pin::pin;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use futures_util::future::join;
 use redis::FromRedisValue;
 use tokio::sync::watch;
 
-use super::connect::{Connection, Liveness};
+use super::connect::{Connection, Liveness, SideConnection};
 use super::{info, server_error};
 use crate::backend::BackendError;
+use crate::os::clock::{self, Moment};
+use fsync::Fsync;
 use verdict::{Earlier, Verdict};
 
 const REPLY_LIMIT: Duration = Duration::from_secs(1);
@@ -33,12 +42,69 @@ const PAUSE_AFTER_PASS: Duration = Duration::from_secs(60);
 const PAUSE_WITHOUT_PASS: Duration = Duration::from_millis(500);
 /// Each look behind a proxy that closes connections costs a new one.
 const PAUSE_BEHIND_STRICT_PROXY: Duration = Duration::from_secs(5);
+/// A server logs each denial, and a proxy may close a connection for it.
+const PAUSE_AFTER_DENIAL: Duration = Duration::from_secs(10);
 
 /// What is known about the durability of one supervisor's server.
 #[derive(Default)]
 pub(super) struct Monitor {
     is_started: watch::Sender<bool>,
     latest: watch::Sender<Option<Look>>,
+    may_wait: OnceLock<bool>,
+}
+
+/// What the looks at the server of one connection share.
+pub(super) struct Looks<'a> {
+    connection: &'a Connection,
+    /// When they began, which is after the connection was published.
+    since: Moment,
+    /// Whether the URL names this server, and not sentinels or a cluster.
+    is_in_url: bool,
+    side: SideConnection,
+    /// The latest answer to `CONFIG GET`, and its time.
+    fsync: Option<(Fsync, Moment)>,
+    /// Whether the next look comes soon, and repeats `CONFIG GET`.
+    asks_again_soon: bool,
+}
+
+impl<'a> Looks<'a> {
+    pub(super) fn new(connection: &'a Connection, is_in_url: bool) -> Self {
+        Self {
+            connection,
+            since: clock::now(),
+            is_in_url,
+            side: SideConnection::beside(connection),
+            fsync: None,
+            asks_again_soon: false,
+        }
+    }
+
+    /// Asks for the settings, unless they were just denied. Silence keeps the last answer.
+    async fn renew_fsync(&mut self) {
+        if let Some((fsync, asked)) = &self.fsync
+            && fsync.was_denied()
+            && clock::now().since(*asked) < PAUSE_AFTER_DENIAL
+        {
+            return;
+        }
+        if let Some(fsync) = Fsync::read(&mut self.side).await {
+            self.fsync = Some((fsync, clock::now()));
+        }
+    }
+
+    /// Closes the side connection before a long pause.
+    pub(super) fn rest(&mut self) {
+        if !self.asks_again_soon {
+            self.side.close();
+        }
+    }
+}
+
+/// The server of this connection has passed.
+pub(super) struct Pass {
+    pub(super) connection: Arc<Liveness>,
+    /// The URL names this server, and it has no replica.
+    pub(super) is_alone: bool,
 }
 
 /// The latest reply to `INFO` that gave a verdict.
@@ -46,6 +112,10 @@ struct Look {
     connection: Arc<Liveness>,
     address: String,
     verdict: Verdict,
+    passes: bool,
+    /// Invariant 5.
+    is_alone: bool,
+    since: Moment,
     /// The latest `run_id` that was shown, and the state of its file.
     known_file: Option<(String, Earlier)>,
 }
@@ -70,7 +140,24 @@ impl Monitor {
 
     pub(super) fn has_pass(&self) -> bool {
         let latest = self.latest.borrow();
-        (latest.as_ref()).is_some_and(|look| look.is_current() && look.verdict.passes())
+        (latest.as_ref()).is_some_and(|look| look.is_current() && look.passes)
+    }
+
+    pub(super) fn pass(&self) -> Option<Pass> {
+        let latest = self.latest.borrow();
+        let look = (latest.as_ref()).filter(|look| look.is_current() && look.passes)?;
+        Some(Pass {
+            connection: Arc::clone(&look.connection),
+            is_alone: look.is_alone,
+        })
+    }
+
+    /// Invariant 5, for a call that started at `since`.
+    pub(super) fn is_safe_at_once(&self, since: Moment) -> bool {
+        let latest = self.latest.borrow();
+        (latest.as_ref()).is_some_and(|look| {
+            look.is_current() && look.passes && look.is_alone && since > look.since
+        })
     }
 
     /// Waits until the current connection has a verdict.
@@ -88,34 +175,51 @@ impl Monitor {
     }
 
     /// Asks the server, and returns how long to pause before the next time.
-    pub(super) async fn renew(&self, connection: &Connection) -> Duration {
+    pub(super) async fn renew(&self, looks: &mut Looks<'_>) -> Duration {
+        let connection = looks.connection;
+        looks.asks_again_soon = false;
         match connection.confirm_strict_proxy().await {
             Some(true) => {
-                self.record(connection, "");
+                self.record(looks, "");
                 return PAUSE_BEHIND_STRICT_PROXY;
             }
             Some(false) => {
-                if let Some(text) = read_info(connection).await {
-                    self.record(connection, &text);
+                if let (Some(text), ()) = join(read_info(connection), looks.renew_fsync()).await {
+                    self.record(looks, &text);
                 }
             }
             None => {}
         }
         if self.has_pass() {
-            PAUSE_AFTER_PASS
-        } else {
-            PAUSE_WITHOUT_PASS
+            return PAUSE_AFTER_PASS;
         }
+        looks.asks_again_soon = (looks.fsync.as_ref()).is_some_and(|(it, _)| !it.was_denied());
+        PAUSE_WITHOUT_PASS
     }
 
-    fn record(&self, connection: &Connection, text: &str) {
+    /// Tries `WAIT` after the first pass. Returns `true` once if the server refuses it.
+    pub(super) async fn find_refused_wait(&self, looks: &mut Looks<'_>) -> bool {
+        if !self.has_pass() || self.may_wait.get().is_some() {
+            return false;
+        }
+        let answer = wait_right::may_wait(&mut looks.side).await;
+        answer.is_some_and(|may_wait| !self.may_wait.get_or_init(|| may_wait))
+    }
+
+    fn record(&self, looks: &Looks<'_>, text: &str) {
+        let connection = looks.connection;
         let run_id = info::field(text, "run_id");
         let known = (self.latest.borrow().as_ref()).and_then(|look| look.known_file.clone());
         // Invariant 3.
         let of_this_run = known.as_ref().filter(|(id, _)| Some(&**id) == run_id);
-        let Some(verdict) = Verdict::read(text, of_this_run.map(|(_, earlier)| earlier)) else {
+        let Some(mut verdict) = Verdict::read(text, of_this_run.map(|(_, earlier)| earlier)) else {
             return;
         };
+        verdict.fsync = looks.fsync.as_ref().map(|(fsync, _)| fsync.clone());
+        // Invariant 4.
+        if verdict.fsync.is_none() && verdict.passes_info() {
+            return;
+        }
         let earlier = verdict.file.map(|file| Earlier {
             file,
             replication_id: info::field(text, "master_replid").map(str::to_owned),
@@ -124,6 +228,9 @@ impl Monitor {
             connection: Arc::clone(&connection.liveness),
             address: connection.address().to_owned(),
             known_file: run_id.map(str::to_owned).zip(earlier).or(known),
+            passes: verdict.passes(),
+            is_alone: looks.is_in_url && info::field(text, "connected_slaves") == Some("0"),
+            since: looks.since,
             verdict,
         }));
     }

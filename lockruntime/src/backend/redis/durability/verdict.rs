@@ -14,10 +14,12 @@
 //!
 //! A promotion gives a server a new `master_replid`, and keeps the old one as `master_replid2`. The
 //! first id also changes when a first replica attaches or the backlog is freed, but the second one
-//! is then all zeros. So a promoted master that has freed its backlog also needs another sign:
-//! Redis 7 counts the bytes from a master. Without that count, the last rewrite must have
-//! succeeded, because only failures can leave a file unfinished for the backlog's hour.
+//! is then all zeros. So a promoted master that has freed its backlog also needs other signs. Its
+//! last rewrite must have succeeded, because failures can leave a file unfinished for the backlog's
+//! hour. And Redis 7 counts the bytes from a master, unless `CONFIG RESETSTAT` has reset that count,
+//! which shows if it came during the running rewrite.
 
+use super::fsync::{Fsync, SET_BOTH, SHOW_OR_STATE};
 use crate::backend::redis::info::{self, field};
 use crate::backend::{BackendError, BackendErrorKind};
 
@@ -53,6 +55,8 @@ pub(in crate::backend::redis) struct Earlier {
 pub(in crate::backend::redis) struct Verdict {
     pub(in crate::backend::redis) file: Option<File>,
     pub(in crate::backend::redis) policy: Option<String>,
+    /// This isn't in `INFO`, so it is `None` until `CONFIG GET` has been answered or denied.
+    pub(in crate::backend::redis) fsync: Option<Fsync>,
 }
 
 impl Verdict {
@@ -66,11 +70,20 @@ impl Verdict {
         Some(Self {
             file: read_file(text, earlier),
             policy: field(text, "maxmemory_policy").map(str::to_owned),
+            fsync: None,
         })
     }
 
     pub(in crate::backend::redis) fn passes(&self) -> bool {
+        self.passes_info() && self.passes_fsync()
+    }
+
+    pub(super) fn passes_info(&self) -> bool {
         self.file == Some(File::Finished) && self.policy.as_deref() == Some("noeviction")
+    }
+
+    fn passes_fsync(&self) -> bool {
+        self.fsync.as_ref().is_some_and(Fsync::passes)
     }
 
     /// The policy, if it allows eviction. It counts without a limit too, which can be set any time.
@@ -93,7 +106,9 @@ impl Verdict {
     }
 
     fn only_needs_time(&self) -> bool {
-        self.file == Some(File::Unfinished) && self.policy.as_deref() == Some("noeviction")
+        self.file == Some(File::Unfinished)
+            && self.policy.as_deref() == Some("noeviction")
+            && self.fsync.as_ref().is_none_or(Fsync::passes)
     }
 
     /// Says how the server can lose data, and what to do about it.
@@ -111,6 +126,22 @@ impl Verdict {
             causes.push(format!("may evict keys (maxmemory-policy {policy})"));
             steps.push(STOP_EVICTION);
         }
+        match &self.fsync {
+            Some(Fsync::Later(settings)) => {
+                causes.push(format!("replies before its disk has a write ({settings})"));
+                steps.push(SET_BOTH);
+            }
+            Some(Fsync::Hidden) => {
+                causes.push("doesn't show its setting appendfsync".to_owned());
+                steps.insert(0, SHOW_OR_STATE);
+            }
+            None if self.passes_info() => {
+                causes.push("hasn't answered CONFIG GET".to_owned());
+                steps.push("check maxclients, and any proxy");
+            }
+            Some(Fsync::Always | Fsync::Stated) | None => {}
+        }
+        let changes_a_setting = steps.contains(&STOP_EVICTION) || steps.contains(&SET_BOTH);
         match self.file {
             Some(File::Missing) => {
                 causes.push("has no append-only file".to_owned());
@@ -120,7 +151,7 @@ impl Verdict {
                 causes.push("hasn't finished writing its append-only file".to_owned());
                 steps.push(WAIT);
             }
-            Some(File::Finished) if self.evicting_policy().is_some() => {
+            Some(File::Finished) if changes_a_setting => {
                 steps.push("and then change the configuration file");
             }
             Some(File::Finished) | None => {}
@@ -149,10 +180,11 @@ fn read_file(text: &str, earlier: Option<&Earlier>) -> Option<File> {
     }
     let base_size = field(text, "aof_base_size").and_then(|size| size.parse::<u64>().ok());
     let is_master = field(text, "role") == Some("master");
-    let may_have_synced = match field(text, "total_net_repl_input_bytes") {
-        Some(bytes) => bytes != "0",
-        None => field(text, "aof_last_bgrewrite_status") != Some("ok"),
-    };
+    let has_received = field(text, "total_net_repl_input_bytes").is_some_and(|bytes| bytes != "0");
+    let was_reset = field(text, "aof_rewrite_in_progress") == Some("1")
+        && field(text, "aof_rewrites") == Some("0");
+    let has_failed = field(text, "aof_last_bgrewrite_status") != Some("ok");
+    let may_have_synced = has_received || was_reset || has_failed;
     let was_never_replica =
         is_master && info::was_promoted(text) == Some(false) && !may_have_synced;
     let is_known = match earlier {
@@ -192,7 +224,9 @@ mod tests {
             replication_id: Some("a1".to_owned()),
         });
         let text = format!("{}\n{HEALTHY}", changes.replace(' ', "\n"));
-        Verdict::read(&text, earlier.as_ref())
+        let mut verdict = Verdict::read(&text, earlier.as_ref())?;
+        verdict.fsync = Some(Fsync::Always);
+        Some(verdict)
     }
 
     #[test]
@@ -233,6 +267,9 @@ mod tests {
             (new_backlog, Some(Missing), Unfinished),
             // It has freed its backlog since the promotion.
             ("total_net_repl_input_bytes:2357", None, Unfinished),
+            // And its statistics were reset.
+            ("total_net_repl_input_bytes:0 aof_rewrites:0", None, Unfinished),
+            ("total_net_repl_input_bytes:0 aof_rewrites:1", None, Finished),
         ] {
             let rewriting = format!("{history} aof_rewrite_in_progress:1 aof_base_size:89");
             let file = |changes| read(changes, earlier).unwrap().file.unwrap();
@@ -242,11 +279,12 @@ mod tests {
     }
 
     #[test]
-    fn after_a_failed_rewrite_a_size_only_counts_with_proof_that_there_was_no_resync() {
-        let failed = "aof_last_bgrewrite_status:err aof_base_size:89";
-        assert_eq!(read(failed, None).unwrap().file, Some(Unfinished));
-        let proven = format!("{failed} total_net_repl_input_bytes:0");
-        assert_eq!(read(&proven, None).unwrap().file, Some(Finished));
+    fn a_failed_rewrite_only_passes_if_the_file_was_seen_finished() {
+        for count in ["", "total_net_repl_input_bytes:0"] {
+            let failed = format!("aof_last_bgrewrite_status:err aof_base_size:89 {count}");
+            assert_eq!(read(&failed, None).unwrap().file, Some(Unfinished));
+            assert_eq!(read(&failed, Some(Finished)).unwrap().file, Some(Finished));
+        }
     }
 
     #[test]

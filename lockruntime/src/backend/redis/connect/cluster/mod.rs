@@ -176,7 +176,7 @@ impl Cluster {
         })
     }
 
-    fn supervisor(&self, address: &str) -> Result<Arc<Supervisor>, Failure> {
+    pub(super) fn supervisor(&self, address: &str) -> Result<Arc<Supervisor>, Failure> {
         let mut members = lock(&self.members);
         if let Some(member) = members.get(address) {
             member.used.store(true, Ordering::Relaxed);

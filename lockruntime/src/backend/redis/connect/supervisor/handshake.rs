@@ -20,7 +20,6 @@ use crate::backend::redis::connect::login::Session;
 use crate::backend::redis::connect::strict_proxy::StrictProxy;
 use crate::backend::redis::connect::subscriber::{self, Refused, Subscriber};
 use crate::backend::redis::connect::transport::Transport;
-use crate::backend::redis::durability::verdict::Verdict;
 use crate::backend::redis::{info, reply, rights, server_error};
 use crate::health::Finding;
 use crate::os::clock::{self, millis_up};
@@ -173,6 +172,7 @@ impl Supervisor {
         );
         (connection.proxy, connection.has_supplier) = (proxy, endpoint.has_supplier());
         connection.min_wait = endpoint.min_wait;
+        connection.endpoint = Some(Box::new(endpoint.clone()));
         connection.clock.set(rights.now.unwrap_or(0), received);
         #[cfg(feature = "quorum")]
         connection.clock.bound(rights.now.unwrap_or(0), sent);
@@ -182,10 +182,8 @@ impl Supervisor {
         }
         if rights.replica {
             let (health, text) = health_check::query_with_text(&connection).await.unzip();
-            // A replica can be promoted, so an operator must learn that calls would fail on it.
-            let problem = text.and_then(|text| Verdict::read(&text, None)?.describe_problem());
             let health = health.unwrap_or_default();
-            return Err(Failure::Replica(Box::new(health), problem));
+            return Err(Failure::Replica(Box::new(health), text.map(Arc::from)));
         }
         Ok(Connected {
             connection,

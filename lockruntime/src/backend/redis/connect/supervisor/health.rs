@@ -6,11 +6,18 @@ use std::time::Duration;
 use futures_util::future;
 
 use super::{Source, Supervisor};
+use crate::backend::redis::connect::connection::Connection;
 use crate::backend::redis::connect::failure::Failure;
 use crate::backend::redis::connect::health_check::query;
+use crate::backend::redis::connect::side_connection::SideConnection;
+use crate::backend::redis::durability::Looks;
+use crate::backend::redis::durability::fsync::Fsync;
+use crate::backend::redis::durability::verdict::Verdict;
+use crate::backend::redis::durability::wait_right::{WAIT_IS_REFUSED, may_wait};
 use crate::backend::{BackendError, BackendErrorKind};
 use crate::health::{Finding, Health};
 use crate::os::clock;
+use crate::telemetry::{self, Event};
 
 impl Supervisor {
     /// Checks the server, after connecting if necessary. A server that can be reached but can't hold locks is a finding, not
@@ -47,27 +54,55 @@ impl Supervisor {
         self.durability.await_start().await;
         let mut state = self.state.subscribe();
         loop {
-            let renewing = async {
-                // The connection is dropped before the pause, which would keep it open.
-                let pause = match self.current() {
-                    Some(connection) => self.durability.renew(&connection).await,
+            let following = async {
+                match self.current() {
+                    Some(connection) => self.follow_durability(&connection).await,
                     None => future::pending().await,
-                };
-                clock::sleep(pause).await;
+                }
             };
-            future::select(pin!(state.changed()), pin!(renewing)).await;
+            future::select(pin!(state.changed()), pin!(following)).await;
         }
     }
 
-    /// How the server could lose data, if it is a replica.
-    pub(in crate::backend::redis) async fn find_replica_problem(
+    async fn follow_durability(&self, connection: &Connection) {
+        let mut looks = Looks::new(connection, self.is_in_url());
+        loop {
+            let pause = self.durability.renew(&mut looks).await;
+            if self.durability.find_refused_wait(&mut looks).await {
+                self.emit_problem(WAIT_IS_REFUSED);
+            }
+            looks.rest();
+            clock::sleep(pause).await;
+        }
+    }
+
+    pub(super) fn emit_problem(&self, problem: impl Into<String>) {
+        telemetry::emit(&Event::Found {
+            address: self.name(),
+            finding: &Finding::other(problem),
+        });
+    }
+
+    /// If the server is a replica, lists why calls that refuse would fail after its promotion.
+    pub(in crate::backend::redis) async fn find_replica_problems(
         &self,
         limit: Duration,
-    ) -> Option<String> {
-        match self.try_connection(limit).await {
-            Err(Failure::Replica(_, problem)) => problem,
-            _ => None,
+    ) -> Vec<String> {
+        let Err(Failure::Replica(_, Some(info))) = self.try_connection(limit).await else {
+            return Vec::new();
+        };
+        let (Some(endpoint), Some(mut verdict)) = (self.endpoint(), Verdict::read(&info, None))
+        else {
+            return Vec::new();
+        };
+        let mut side = SideConnection::to(endpoint, Duration::ZERO);
+        verdict.fsync = Fsync::read(&mut side).await;
+        let problem = verdict.describe_problem();
+        let mut problems = Vec::from_iter(problem.map(|problem| format!("It also {problem}")));
+        if may_wait(&mut side).await == Some(false) {
+            problems.push(WAIT_IS_REFUSED.to_owned());
         }
+        problems
     }
 
     /// The findings that credentials can't be renewed at the moment.

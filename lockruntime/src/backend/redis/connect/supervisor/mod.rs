@@ -27,6 +27,7 @@
 //! Dropping [`run`](Supervisor::run) at any point is safe: `state` changes in single steps, and callers time out by themselves.
 
 mod comparison;
+mod confirmations;
 mod handshake;
 mod health;
 #[cfg(feature = "cluster")]
@@ -63,6 +64,8 @@ use crate::health::Finding;
 use crate::os::backoff::Backoff;
 use crate::os::clock::{self, Moment};
 use crate::telemetry::{self, Event};
+use confirmations::Confirmations;
+pub(in crate::backend::redis) use confirmations::{Unconfirmed, Written};
 use handshake::Connected;
 use name::NameState;
 pub(in crate::backend::redis) use source::Source;
@@ -84,6 +87,7 @@ pub(in crate::backend::redis) struct Supervisor {
     cluster_ids: Option<Arc<GroupIds>>,
     name_state: NameState,
     pub(super) durability: Monitor,
+    confirmations: Confirmations,
     state: watch::Sender<ConnectionState>,
     watchers: Watchers,
     /// When the server became unreachable, by the boot-time clock in nanoseconds. 0 while it is reachable.
@@ -146,6 +150,7 @@ impl Supervisor {
             cluster_ids: None,
             name_state: NameState::default(),
             durability: Monitor::default(),
+            confirmations: Confirmations::new(),
             source,
         }
     }
@@ -292,7 +297,10 @@ impl Supervisor {
         self.channel.get_or_init(|| channel.to_owned());
         let supervising = self.supervise(channel, notifier);
         let watching = self.source.watch();
-        let monitoring = Box::pin(self.monitor_durability());
+        let monitoring = future::select(
+            Box::pin(self.monitor_durability()),
+            Box::pin(self.send_confirmations()),
+        );
         future::select(
             pin!(supervising),
             future::select(pin!(watching), monitoring),
@@ -404,6 +412,10 @@ impl Supervisor {
                 return connected;
             }
         }
+    }
+
+    fn is_in_cluster(&self) -> bool {
+        self.refresh.is_some()
     }
 
     fn refresh_cluster(&self) {

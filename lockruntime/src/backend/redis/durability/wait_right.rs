@@ -1,0 +1,24 @@
+//! Finds out whether a server takes `WAIT`, before a replica makes a payment depend on that.
+
+use std::time::Duration;
+
+use redis::Pipeline;
+
+use crate::backend::redis::connect::SideConnection;
+use crate::backend::redis::server_error;
+
+pub(in crate::backend::redis) const WAIT_IS_REFUSED: &str = "WAIT is refused, so calls with \
+    on_interrupted = \"refuse\" can't start while this master has a replica. On each master and \
+    replica, give the user +wait, and let any proxy pass that command on";
+
+/// `None` if there is no answer.
+pub(in crate::backend::redis) async fn may_wait(side: &mut SideConnection) -> Option<bool> {
+    let mut command = Pipeline::new();
+    command.cmd("WAIT").arg(0).arg(1);
+    let Some(replies) = side.send(&command, Duration::ZERO).await.ok()? else {
+        return Some(false);
+    };
+    // A replica refuses this command too, but with an error that isn't about permissions.
+    let error = replies.first().and_then(server_error::in_reply);
+    Some(!error.is_some_and(|error| server_error::is_withheld(&error)))
+}

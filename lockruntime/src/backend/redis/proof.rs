@@ -1,0 +1,138 @@
+//! Follows a mark, or all stored results, to whichever server is their master, until that server's
+//! replicas have them.
+
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use futures_util::future::try_join_all;
+
+use super::connect::{Unconfirmed, Written};
+use super::{CONNECT_LIMIT, RedisShared, trial};
+use crate::backend::{BackendError, BackendErrorKind, BoxFuture, Proof};
+use crate::os::clock::{self, Moment};
+use crate::token::OwnerToken;
+
+/// The pause before the next attempt, in which a cluster's map or a connection can be replaced.
+const PAUSE: Duration = Duration::from_millis(20);
+/// How long `lockctl` waits for replicas. A bulk write can leave them behind for a while.
+const WRITES_LIMIT: Duration = Duration::from_secs(10);
+
+/// It doesn't keep the backend alive, because the manager's handles own it.
+pub(super) struct RedisProof(pub(super) Weak<RedisShared>);
+
+impl Proof for RedisProof {
+    fn covers(&self, record: &str) -> bool {
+        (self.0.upgrade()).is_some_and(|shared| shared.topology.is_durable(record))
+    }
+
+    fn is_safe_at_once(&self, _record: &str, since: Moment) -> bool {
+        (self.0.upgrade()).is_some_and(|shared| shared.topology.is_safe_at_once(since))
+    }
+
+    fn confirm_mark(
+        &self,
+        record: &Arc<str>,
+        ticket: OwnerToken,
+        limit: Duration,
+    ) -> Option<BoxFuture<Result<(), BackendError>>> {
+        let shared = self.0.upgrade();
+        let mark = Written {
+            record: Arc::clone(record),
+            ticket: Some(ticket),
+        };
+        Some(Box::pin(async move {
+            match shared {
+                Some(shared) => shared.confirm_mark(&mark, limit).await,
+                None => Err(not_started("the lock manager has stopped")),
+            }
+        }))
+    }
+}
+
+impl RedisShared {
+    async fn confirm_mark(&self, mark: &Written, limit: Duration) -> Result<(), BackendError> {
+        let mut last_error = None;
+        let attempts = async {
+            loop {
+                let unconfirmed = match self.topology.confirm_mark(mark).await {
+                    Ok(()) => return Ok(()),
+                    Err(unconfirmed) => unconfirmed,
+                };
+                clock::sleep(PAUSE).await;
+                match unconfirmed {
+                    Unconfirmed::NoMark => {
+                        return Err(not_started(&format!(
+                            "Redis at {} has lost this call's mark, as in a restart or a failover",
+                            self.topology.name()
+                        )));
+                    }
+                    Unconfirmed::OtherMaster => {
+                        self.topology.await_durability(&mark.record).await?;
+                    }
+                    Unconfirmed::Failed(error) if error.kind().is_transient() => {
+                        last_error = Some(error);
+                    }
+                    Unconfirmed::Failed(error) => return Err(error),
+                }
+            }
+        };
+        match clock::within(limit, attempts).await {
+            Some(outcome) => outcome,
+            None => Err(not_started(&self.explain_timeout(last_error))),
+        }
+    }
+
+    /// Waits until the replicas of each master have all that it has stored.
+    pub(super) async fn confirm_writes(&self) -> Result<(), BackendError> {
+        let masters = self.topology.connections(CONNECT_LIMIT).await?;
+        let confirmations = masters.iter().map(|(at, _)| self.confirm_writes_at(at));
+        try_join_all(confirmations).await.map(drop)
+    }
+
+    async fn confirm_writes_at(&self, address: &str) -> Result<(), BackendError> {
+        let mut last_error = None;
+        let attempts = async {
+            // Each attempt has another key, because a cluster refuses new keys in a slot that moves.
+            while let Some(record) = self.topology.unused_record(address, &trial::name()) {
+                let all = Written {
+                    record: record.into(),
+                    ticket: None,
+                };
+                match self.topology.confirm_at(address, &all).await {
+                    Ok(()) => return Some(Ok(())),
+                    Err(Unconfirmed::Failed(error)) if !error.kind().is_transient() => {
+                        return Some(Err(error));
+                    }
+                    Err(Unconfirmed::Failed(error)) => last_error = Some(error),
+                    Err(Unconfirmed::NoMark | Unconfirmed::OtherMaster) => {}
+                }
+                clock::sleep(PAUSE).await;
+            }
+            None
+        };
+        let outcome = clock::within(WRITES_LIMIT, attempts).await.flatten();
+        outcome.unwrap_or_else(|| {
+            let message = self.explain_timeout(last_error);
+            Err(BackendError::new(BackendErrorKind::NotReplicated, message))
+        })
+    }
+
+    fn explain_timeout(&self, last_error: Option<BackendError>) -> String {
+        match last_error {
+            Some(error) => error.without_key().to_string(),
+            None => format!(
+                "Redis at {} hasn't confirmed in time that a replica has its latest writes; check \
+                 the master, and INFO replication on each replica",
+                self.topology.name()
+            ),
+        }
+    }
+}
+
+fn not_started(reason: &str) -> BackendError {
+    let message = format!(
+        "{reason}. This call has on_interrupted = \"refuse\", so its function didn't start; try \
+         again"
+    );
+    BackendError::new(BackendErrorKind::NotReplicated, message)
+}
