@@ -8,7 +8,7 @@
 //! bank, and then the service in either framework:
 //!
 //! ```text
-//! redis-server --appendonly yes
+//! redis-server --appendonly yes --appendfsync always
 //! cargo run -p examples --features boletos --example boletos -- --bank
 //! export BANK_URL=http://127.0.0.1:4000 LOCK_URL='redis://127.0.0.1:6379?app=boletos&env=dev'
 //! cargo run -p examples --features boletos --example boletos_axum

@@ -57,8 +57,8 @@ impl Server {
     /// If Redis isn't installed, or doesn't start.
     pub fn redis(port: u16) -> io::Result<Self> {
         let mut server = Self::new("redis", port)?;
-        let arguments = ["--bind", "127.0.0.1", "--appendonly", "yes", "--port"];
-        let arguments = arguments.map(str::to_owned).into_iter();
+        let arguments = "--bind 127.0.0.1 --appendonly yes --appendfsync always --port";
+        let arguments = arguments.split(' ').map(str::to_owned);
         let redis = program("redis-server", "redis-server")?;
         server.run("TERM", &redis, arguments.chain([port.to_string()]))?;
         Ok(server)

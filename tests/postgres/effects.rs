@@ -3,6 +3,7 @@
 use std::future::ready;
 
 use lockruntime::{LockError, OnInterrupted, Resolution, Resolved, start_effect};
+use tests::timing;
 
 use crate::bank::{Bank, DAY, Failure, request};
 
@@ -33,6 +34,29 @@ on_each_driver! {
 
         let done = request(&bank, &redis.manager(), &bank.db).await.unwrap();
         assert_eq!(request(&bank, &checked, &bank.db).await.unwrap().value, done.value);
+    }
+
+    async fn while_a_replica_hangs_a_transaction_replays_or_waits_without_a_connection(bank: Bank) {
+        let (master, mut replica) = tests::RedisServer::start_replicated();
+        let raw = master.raw();
+        let checked = master.manager_builder().check_durability(true).build().unwrap();
+        replica.pause();
+        let pause = async {
+            let is_blocked = || raw.run::<String>(&["INFO", "clients"]).contains("blocked_clients:1");
+            timing::until("the call waits", timing::timeout(), is_blocked).await;
+            timing::pass(timing::millis(300)).await;
+            // The pool has one connection.
+            timing::soon("the pool is free", bank.db.run("SELECT 1")).await.unwrap();
+            assert_eq!(bank.receipts().await, [0; 0]);
+            replica.resume();
+        };
+        let (done, ()) = tokio::join!(request(&bank, &checked, &bank.db), pause);
+        let done = done.unwrap();
+
+        replica.pause();
+        let replayed = timing::soon("it replays", request(&bank, &checked, &bank.db)).await;
+        assert_eq!(replayed.unwrap().value, done.value);
+        assert_eq!(bank.receipts().await, [done.value]);
     }
 
     async fn a_transaction_that_commits_or_takes_its_effect_back_leaves_no_mark(bank: Bank) {

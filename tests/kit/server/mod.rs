@@ -1,6 +1,7 @@
 //! Real `redis-server` processes, each with its own port and folder.
 
 mod clock;
+mod disk;
 mod folder;
 mod monitor;
 mod passwords;
@@ -57,6 +58,45 @@ impl RedisServer {
     #[must_use]
     pub fn start_durable() -> Self {
         Self::with(Settings::default().append_only())
+    }
+
+    /// Starts a durable replica of the server at this port, and waits until it is in sync and has
+    /// written its file. That server needs `repl-diskless-sync-delay 0`, or this takes 5 s.
+    #[must_use]
+    pub fn start_replica_of(port: u16) -> Self {
+        let settings = Settings::default().append_only();
+        let replica = Self::with(settings.line(&format!("replicaof 127.0.0.1 {port}")));
+        let raw = replica.raw();
+        timing::block_until("the replica is in sync", timing::timeout(), || {
+            let text: String = raw.attempt(&["INFO"]).unwrap_or_default();
+            let fields = [
+                "master_link_status:up",
+                "aof_rewrite_in_progress:0",
+                "aof_rewrite_scheduled:0",
+            ];
+            fields.iter().all(|field| text.contains(field))
+        });
+        replica
+    }
+
+    /// Starts a durable master and its replica, which has confirmed a write.
+    #[must_use]
+    pub fn start_replicated() -> (Self, Self) {
+        let settings = Settings::default().append_only();
+        let master = Self::with(settings.line("repl-diskless-sync-delay 0"));
+        let replica = Self::start_replica_of(master.port());
+        master.await_replicas(1);
+        (master, replica)
+    }
+
+    /// Waits until so many replicas confirm a new write. A master only lists a replica as online
+    /// some time after that replica has loaded its data.
+    pub fn await_replicas(&self, count: u32) {
+        let raw = self.raw();
+        timing::block_until("the replicas confirm", timing::timeout(), || {
+            raw.run::<()>(&["PUBLISH", "probe", "1"]);
+            raw.run::<u32>(&["WAIT", &count.to_string(), "100"]) >= count
+        });
     }
 
     /// A server with these settings.
@@ -228,6 +268,16 @@ impl RedisServer {
         self.process = None;
     }
 
+    /// Kills the server, and removes the writes that no `fsync` has covered.
+    ///
+    /// # Panics
+    /// If the server doesn't have its own disk, see [`Settings::own_disk`].
+    pub fn cut_power(&mut self) {
+        assert!(self.settings.own_disk, "start it with Settings::own_disk");
+        self.kill();
+        disk::lose_unsynced_writes(self.folder.path());
+    }
+
     /// `kill -STOP`: connections stay open, but there are no replies.
     pub fn pause(&mut self) {
         self.process().stop();
@@ -332,6 +382,9 @@ impl RedisServer {
             .stderr(Stdio::null());
         if let Some(clock) = &self.clock {
             clock.give_to(&mut command);
+        }
+        if self.settings.own_disk {
+            command.env("LD_PRELOAD", disk::build_library(self.folder.path()));
         }
         let process = Child::start(command).unwrap_or_else(|error| panic!("{}", missing(&error)));
         self.process = Some(process);

@@ -34,6 +34,7 @@ pub struct Settings {
     append_only: bool,
     password: Option<String>,
     pub(super) own_clock: bool,
+    pub(super) own_disk: bool,
     pub(super) role: Role,
     pub(super) tls: Option<ClientCertificate>,
     pub(super) certificates: Option<Arc<Certificates>>,
@@ -60,6 +61,14 @@ impl Settings {
     #[must_use]
     pub fn own_clock(mut self) -> Self {
         self.own_clock = true;
+        self
+    }
+
+    /// Notes what reaches the server's disk, for [`RedisServer::cut_power`](super::RedisServer::cut_power).
+    /// It excludes [`own_clock`](Self::own_clock).
+    #[must_use]
+    pub fn own_disk(mut self) -> Self {
+        self.own_disk = true;
         self
     }
 

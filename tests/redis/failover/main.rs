@@ -15,6 +15,7 @@ mod frozen;
 mod killed;
 mod lagging;
 mod load;
+mod marks;
 mod outages;
 mod redeployed;
 mod resharding;

@@ -27,7 +27,7 @@ impl Folder {
         let socket = format!("{name}.sock");
         let redis = Command::new("redis-server")
             .args(["--port", "0", "--save", "", "--unixsocket", &socket])
-            .args(["--appendonly", "yes", "--appendfsync", "no"])
+            .args(["--appendonly", "yes", "--appendfsync", "always"])
             .args(["--appendfilename", name])
             .current_dir(&self.0)
             .stdout(Stdio::null())

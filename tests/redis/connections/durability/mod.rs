@@ -1,6 +1,8 @@
 //! A call that refuses needs a Redis that keeps its data.
 
 mod changes;
+mod fsync;
+mod grants;
 mod promotions;
 
 use std::sync::atomic::{AtomicU32, Ordering::SeqCst};
@@ -50,7 +52,7 @@ tokio::task_local! {
 }
 
 fn durable() -> Settings {
-    Settings::default().append_only().line("appendfsync no")
+    Settings::default().append_only()
 }
 
 /// Asserts that the call fails before its function, and leaves no mark.
@@ -347,21 +349,16 @@ fn doctor_reports_a_default_user_with_which_a_restart_drops_results() {
 }
 
 #[tokio::test]
-async fn doctor_advises_a_first_rewrite_and_appendfsync_always_but_passes_without_them() {
-    let server = RedisServer::with(durable().line("user shop on >pw ~* &* +@all -config"));
-    let ran = lockctl(&server.url(), &["doctor"]);
-    let advice = ["Run BGREWRITEAOF once", "CONFIG SET appendfsync always"];
-    assert!(advice.iter().all(|it| ran.out.contains(it)), "{}", ran.out);
-    assert!(ran.out.contains("no problems"), "{}", ran.out);
-    let text = doctor(&server.url().replace("//", "//shop:pw@"));
-    assert!(text.contains("no problems") && !text.contains("fsync"));
+async fn doctor_advises_a_first_rewrite_but_passes_without_it() {
+    let server = RedisServer::start_durable();
+    let text = doctor(&server.url());
+    assert!(text.contains("Run BGREWRITEAOF once"), "{text}");
+    assert!(text.contains("no problems"), "{text}");
 
     let raw = server.raw();
-    raw.run::<()>(&["CONFIG", "SET", "appendfsync", "always"]);
     raw.run::<()>(&["BGREWRITEAOF"]);
     await_rewrite(&raw).await;
-    let text = doctor(&server.url());
-    assert!(!advice.iter().any(|it| text.contains(it)), "{text}");
+    assert!(!doctor(&server.url()).contains("BGREWRITEAOF"));
 }
 
 #[test]

@@ -268,8 +268,16 @@ mod tests {
             // It has freed its backlog since the promotion.
             ("total_net_repl_input_bytes:2357", None, Unfinished),
             // And its statistics were reset.
-            ("total_net_repl_input_bytes:0 aof_rewrites:0", None, Unfinished),
-            ("total_net_repl_input_bytes:0 aof_rewrites:1", None, Finished),
+            (
+                "total_net_repl_input_bytes:0 aof_rewrites:0",
+                None,
+                Unfinished,
+            ),
+            (
+                "total_net_repl_input_bytes:0 aof_rewrites:1",
+                None,
+                Finished,
+            ),
         ] {
             let rewriting = format!("{history} aof_rewrite_in_progress:1 aof_base_size:89");
             let file = |changes| read(changes, earlier).unwrap().file.unwrap();

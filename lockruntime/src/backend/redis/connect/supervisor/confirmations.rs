@@ -124,7 +124,10 @@ impl Supervisor {
     async fn find_mark(&self, mark: &Written) -> Result<(), Unconfirmed> {
         let connection = self.current().ok_or(Unconfirmed::OtherMaster)?;
         let command = build_lookup(mark);
-        match connection.within(WAIT_LIMIT, connection.send(&command)).await {
+        match connection
+            .within(WAIT_LIMIT, connection.send(&command))
+            .await
+        {
             Some(Ok(score)) => check_lookup(mark, &score, connection.address()),
             Some(Err(error)) => Err(explain(connection.address(), error)),
             None => Err(Unconfirmed::OtherMaster),

@@ -1,0 +1,169 @@
+//! Which replicas count on Sentinel and Cluster, and what a failover does to a call that waits.
+
+use futures_util::future::join;
+use tests::server::Settings;
+use tests::topology::{Cluster, MASTER, Sentinel, Topology};
+use tests::wire::ENVIRONMENT;
+use tests::{RedisServer, timing};
+
+use super::{Bank, await_mark, checked};
+
+const KEY: &str = "boleto:marked";
+
+fn durable() -> Settings {
+    Settings::default().append_only()
+}
+
+/// A replica is only promoted with a finished file, or the calls would be refused for that.
+fn await_files(topology: &impl Topology) {
+    for server in topology.servers() {
+        let raw = server.raw();
+        timing::block_until("the file is written", timing::timeout(), || {
+            let text: String = raw.run(&["INFO", "persistence"]);
+            text.contains("aof_rewrite_in_progress:0") && text.contains("aof_rewrite_scheduled:0")
+        });
+    }
+}
+
+fn start_sentinel() -> Sentinel {
+    let sentinel = Sentinel::with(&durable(), &Settings::default(), &[]);
+    sentinel.servers()[0].await_replicas(2);
+    await_files(&sentinel);
+    sentinel
+}
+
+/// Returns the cluster, the master of [`KEY`], and that master's replica.
+fn start_cluster() -> (Cluster, usize, usize) {
+    let cluster = Cluster::with(&durable());
+    let master = cluster.master_of(KEY);
+    let replica = cluster.replica_of(master).unwrap();
+    cluster.servers()[master].await_replicas(1);
+    await_files(&cluster);
+    (cluster, master, replica)
+}
+
+/// The replica loses its master, which forgets it, but it stays up and can be promoted.
+fn cut_link(replica: &RedisServer) {
+    let raw = replica.raw();
+    raw.run::<()>(&["CONFIG", "SET", "masteruser", "nobody"]);
+    raw.run::<()>(&["CONFIG", "SET", "masterauth", "wrong"]);
+    raw.run::<()>(&["CLIENT", "KILL", "TYPE", "master"]);
+}
+
+/// Cuts the replicas off, and kills the master under a call that waits for them.
+async fn assert_one_charge(mut topology: impl Topology, master: usize, replicas: &[usize]) {
+    let url = topology.url_in(ENVIRONMENT);
+    let locks = checked(&url).build().unwrap();
+    let raw = topology.servers()[master].raw();
+    let bank = Bank::default();
+    for replica in replicas {
+        cut_link(&topology.servers()[*replica]);
+    }
+    bank.assert_unconfirmed(&locks, &raw, KEY).await;
+    let failover = async {
+        await_mark(&raw, KEY).await;
+        assert_eq!(bank.charges(), 0);
+        topology.server(master).kill();
+        // The links may work again, so that the new master gets a replica if there is another one.
+        for replica in replicas {
+            let raw = topology.servers()[*replica].raw();
+            raw.run::<()>(&["CONFIG", "SET", "masterauth", ""]);
+        }
+    };
+    join(bank.pay(&locks, KEY), failover).await.0.unwrap();
+    bank.pay(&checked(&url).build().unwrap(), KEY)
+        .await
+        .unwrap();
+    assert_eq!(bank.charges(), 1);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn on_sentinel_a_replica_that_is_cut_off_counts_and_a_queued_call_follows_the_failover() {
+    assert_one_charge(start_sentinel(), 0, &[1, 2]).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn in_a_cluster_a_replica_that_is_cut_off_counts_and_a_queued_call_follows_the_failover() {
+    let (cluster, master, replica) = start_cluster();
+    // A replica whose link has been down for long is otherwise never promoted.
+    let raw = cluster.servers()[replica].raw();
+    raw.run::<()>(&["CONFIG", "SET", "cluster-replica-validity-factor", "1000"]);
+    assert_one_charge(cluster, master, &[replica]).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_replica_that_is_never_promoted_does_not_confirm_in_place_of_the_other() {
+    let sentinel = start_sentinel();
+    let [master, promotable, backup] = sentinel.servers() else {
+        unreachable!()
+    };
+    let raw = backup.raw();
+    raw.run::<()>(&["CONFIG", "SET", "replica-priority", "0"]);
+    for raw in sentinel.sentinels.iter().map(RedisServer::raw) {
+        timing::block_until("the sentinel knows the priority", timing::timeout(), || {
+            let replicas: Vec<Vec<String>> = raw.run(&["SENTINEL", "REPLICAS", MASTER]);
+            replicas.concat().join(" ").contains("slave-priority 0")
+        });
+    }
+    let locks = checked(&sentinel.url_in(ENVIRONMENT)).build().unwrap();
+    let bank = Bank::default();
+    bank.pay(&locks, "early").await.unwrap();
+    cut_link(promotable);
+    bank.assert_unconfirmed(&locks, &master.raw(), KEY).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn one_of_two_replicas_is_enough_and_none_once_both_are_declared_down() {
+    let mut sentinel = start_sentinel();
+    let locks = checked(&sentinel.url_in(ENVIRONMENT)).build().unwrap();
+    let bank = Bank::default();
+    // This replica counts for as long as the test runs, but never confirms.
+    cut_link(&sentinel.servers()[1]);
+    bank.pay(&locks, "with one").await.unwrap();
+    sentinel.server(1).kill();
+    sentinel.server(2).pause();
+    bank.pay(&locks, "with none").await.unwrap();
+    assert_eq!(bank.charges(), 2);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_replica_only_counts_as_down_while_most_sentinels_reply() {
+    let mut sentinel = start_sentinel();
+    let locks = checked(&sentinel.url_in(ENVIRONMENT)).build().unwrap();
+    let bank = Bank::default();
+    sentinel.server(1).kill();
+    sentinel.server(2).kill();
+    bank.pay(&locks, "with none").await.unwrap();
+    sentinel.sentinels[0].kill();
+    sentinel.sentinels[1].kill();
+    let number = std::sync::atomic::AtomicU32::new(0);
+    let is_paused = || async {
+        let key = format!("minority:{}", number.fetch_add(1, super::SeqCst));
+        let paid = bank.pay_within(&locks, &key, super::BRIEFLY).await;
+        matches!(paid, Err(lockruntime::LockError::NotReplicated { .. }))
+    };
+    timing::until_async("the payments pause", is_paused).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_cluster_pays_again_once_its_only_replica_is_declared_down() {
+    let (mut cluster, _, replica) = start_cluster();
+    let locks = checked(&cluster.url_in(ENVIRONMENT)).build().unwrap();
+    cluster.server(replica).pause();
+    Bank::default().pay(&locks, KEY).await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_queued_call_follows_its_slot_to_a_master_whose_replica_confirms() {
+    let (cluster, master, replica) = start_cluster();
+    let locks = checked(&cluster.url_in(ENVIRONMENT)).build().unwrap();
+    let bank = Bank::default();
+    cut_link(&cluster.servers()[replica]);
+    let resharding = async {
+        await_mark(&cluster.servers()[master].raw(), KEY).await;
+        assert_eq!(bank.charges(), 0);
+        cluster.move_slot(cluster.slot_of(KEY), master, (master + 1) % 3, || {});
+    };
+    join(bank.pay(&locks, KEY), resharding).await.0.unwrap();
+    assert_eq!(bank.charges(), 1);
+}
