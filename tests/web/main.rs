@@ -44,6 +44,7 @@ mod layers;
 mod libraries;
 mod nested_waits;
 mod once_cookies;
+mod once_declines;
 mod once_drop_in;
 mod once_outputs;
 mod once_refusals;

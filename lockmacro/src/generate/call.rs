@@ -9,6 +9,7 @@ use crate::decide::Plan;
 use crate::decide::key::{Key, KeyPart, Value, values};
 use crate::decide::kind::Holder;
 use crate::generate::parameter::{Parameters, quiet};
+use crate::parse::allow::Check;
 use crate::parse::args::Args;
 use crate::parse::argument::Argument;
 use crate::parse::extras::Extra;
@@ -98,6 +99,10 @@ fn set_result_options(plan: &Plan<'_>) -> TokenStream {
             mixed!(__lockruntime_private::OnInterrupted::Run)
         };
         statements.extend(set(mixed!(Call::on_interrupted), &choice));
+    }
+    // The macro can't see whether a helper starts an effect before its work.
+    if plan.args.refuses_if_interrupted && !plan.args.allowed.contains(&Check::EffectInHelper) {
+        statements.extend(set(mixed!(Call::declares_effects), &TokenStream::new()));
     }
     // the name of a closure's type has the function's path, with the type of a method
     let closure = mixed!(__lockruntime_private::type_name_of_val(&|| {}));

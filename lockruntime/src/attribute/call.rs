@@ -173,6 +173,15 @@ impl Call {
         self.with_once(|once| once.on_interrupted = Some(on_interrupted))
     }
 
+    /// With `"refuse"`, and without `allow(effect_in_helper)`: no effect means no work.
+    #[must_use]
+    pub fn declares_effects(self) -> Self {
+        if let Some(once) = &self.0.once {
+            once.effects.note_declared();
+        }
+        self
+    }
+
     /// Receives the function's value.
     ///
     /// # Panics

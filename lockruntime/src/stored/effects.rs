@@ -23,6 +23,10 @@ pub(crate) struct Effects {
     /// The inner calls that have started an effect, and that a retry would run again. They are
     /// noted at the effect's start, because one in another task may outlive this function.
     inner_calls: Mutex<Vec<Arc<OnceCall>>>,
+    /// The effects of all inner calls that weren't taken back, even if those calls have succeeded.
+    inner_effects: AtomicU32,
+    /// The macro has checked that the function itself calls `start_effect`.
+    are_declared: AtomicBool,
     /// Only a middleware's call uses this.
     pub(crate) handler: HandlerWork,
 }
@@ -98,6 +102,21 @@ impl Effects {
         calls.push(Arc::clone(call));
     }
 
+    /// Counts an effect that belongs to an inner call.
+    pub(crate) fn count_inner(&self) {
+        self.inner_effects.fetch_add(1, SeqCst);
+    }
+
+    /// Undoes one [`count_inner`](Self::count_inner).
+    pub(crate) fn take_inner_back(&self) {
+        self.inner_effects.fetch_sub(1, SeqCst);
+    }
+
+    /// Notes that the function starts an effect before all of its work.
+    pub(crate) fn note_declared(&self) {
+        self.are_declared.store(true, SeqCst);
+    }
+
     /// Whether an inner call has an effect whose outcome is unknown.
     pub(super) fn has_unknown_inner(&self) -> bool {
         lock(&self.inner_calls).iter().any(|call| is_unknown(call))
@@ -106,6 +125,21 @@ impl Effects {
     fn update_while_open(&self, change: fn(u64) -> u64) -> bool {
         let update = |state: u64| (state & CLOSED == 0).then(|| change(state));
         self.state.try_update(SeqCst, SeqCst, update).is_ok()
+    }
+}
+
+impl OnceCall {
+    /// Whether the function, which has returned, has declared that it did nothing. If in doubt,
+    /// this says no, because a yes lets a retry run the function again.
+    pub(crate) fn has_done_nothing(&self) -> bool {
+        let has_no_own_effect = match self.effects.close() {
+            OwnEffects::AllTakenBack => true,
+            OwnEffects::NeverStarted => self.effects.are_declared.load(SeqCst),
+            OwnEffects::Left => false,
+        };
+        has_no_own_effect
+            && self.effects.inner_effects.load(SeqCst) == 0
+            && !self.interrupted_inside.load(SeqCst)
     }
 }
 

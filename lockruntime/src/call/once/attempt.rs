@@ -81,6 +81,11 @@ impl Attempt {
         STORING.scope(Arc::clone(&self.call), function)
     }
 
+    /// Whether the function, which has returned, has declared that it did nothing.
+    pub(super) fn has_done_nothing(&self) -> bool {
+        self.call.has_done_nothing()
+    }
+
     /// The function has succeeded. `json` is its value, if that can be stored.
     pub(crate) fn succeed(mut self, json: Option<Vec<u8>>) {
         self.acquisition = None;
@@ -124,7 +129,7 @@ impl Attempt {
 
     fn report(&mut self, may_be_dropped: bool, failed_after_effect: bool, has_warning: bool) {
         if let Some(acquisition) = self.acquisition.take_if(|own| !own.is_inherited())
-            && self.call.end() != AttemptEnd::Succeeded
+            && self.call.end() == AttemptEnd::Interrupted
         {
             nesting::interrupted();
             let dropped = may_be_dropped && acquisition.is_held(clock::now());
@@ -159,6 +164,7 @@ impl Drop for Attempt {
 pub(crate) struct Responded {
     call: Option<Arc<OnceCall>>,
     json: Option<Vec<u8>>,
+    has_error_status: bool,
 }
 
 #[cfg(any(feature = "actix", feature = "axum"))]
@@ -168,7 +174,17 @@ impl Responded {
         // a function without a lock, or with `transaction`, would see the call of a function around it
         let locked = nesting::current().and_then(|lock| lock.first().acquisition.spec.once.clone());
         let call = locked.filter(|call| STORING.try_with(|own| Arc::ptr_eq(own, call)) == Ok(true));
-        Self { call, json }
+        Self {
+            call,
+            json,
+            has_error_status: false,
+        }
+    }
+
+    /// A response with a status of 400 or more is no success if its function has done nothing.
+    pub(crate) fn with_error_status(mut self, has_error_status: bool) -> Self {
+        self.has_error_status = has_error_status;
+        self
     }
 
     /// The body was read, so the function returns its value itself.
@@ -180,7 +196,12 @@ impl Responded {
 #[cfg(any(feature = "actix", feature = "axum"))]
 impl Drop for Responded {
     fn drop(&mut self) {
-        if let Some(call) = &self.call {
+        let Some(call) = &self.call else {
+            return;
+        };
+        if self.has_error_status && call.has_done_nothing() {
+            call.fail();
+        } else {
             call.succeed(self.json.take());
         }
     }

@@ -74,13 +74,16 @@ pub fn start_effect() -> StartedEffect {
         warn_once(Location::caller());
         return StartedEffect {
             call: None,
+            outer_calls: Vec::new(),
             layers: Vec::new(),
         };
     };
-    // Unless the owner refuses its retry, a retry of a function around it would repeat the effect.
-    if owner.options.on_interrupted != Some(OnInterrupted::Refuse) {
-        // A scope inside the owner lists it a second time.
-        for outer in calls.filter(|call| !Arc::ptr_eq(call, &owner)) {
+    // A scope inside the owner lists it a second time.
+    let outer_calls: Vec<_> = calls.filter(|call| !Arc::ptr_eq(call, &owner)).collect();
+    for outer in &outer_calls {
+        outer.effects.count_inner();
+        // Unless the owner refuses its retry, a retry of the outer function would repeat the effect.
+        if owner.options.on_interrupted != Some(OnInterrupted::Refuse) {
             outer.effects.note_inner(&owner);
         }
     }
@@ -90,6 +93,7 @@ pub fn start_effect() -> StartedEffect {
     }
     StartedEffect {
         call: Some(owner),
+        outer_calls,
         layers,
     }
 }
@@ -100,12 +104,15 @@ pub fn start_effect() -> StartedEffect {
 #[derive(Debug)]
 pub struct StartedEffect {
     call: Option<Arc<OnceCall>>,
+    /// The calls with a mark around `call`.
+    outer_calls: Vec<Arc<OnceCall>>,
     /// The calls of the `IdempotencyKeys` layers around the effect.
     layers: Vec<Arc<OnceCall>>,
 }
 
 impl StartedEffect {
-    /// Takes this effect back, so that an `Err` permits a retry again.
+    /// Takes this effect back, so that an `Err` permits a retry again. So does a handler's `Ok`
+    /// with [a status of 400 or more](crate::guide::once#handlers).
     ///
     /// Only call this after a clear refusal, such as a declined card. A timeout, a broken
     /// connection or a status of 500 doesn't show that nothing happened.
@@ -116,6 +123,9 @@ impl StartedEffect {
         if let Some(call) = self.call {
             if !call.effects.take_back() {
                 return;
+            }
+            for outer in self.outer_calls {
+                outer.effects.take_inner_back();
             }
             for layer in self.layers {
                 layer.effects.handler.note_taken_back();

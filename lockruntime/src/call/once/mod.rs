@@ -43,6 +43,11 @@ pub async fn stored<R, F: Future<Output = R>>(
 ) -> Result<R, LockError> {
     let attempt = Attempt::begin(call)?;
     let output = attempt.around(function).await;
+    // A stored decline, or a stranger's 403, would lock the owner out until it expires.
+    if (format.has_error_status)(&output) && attempt.has_done_nothing() {
+        attempt.fail();
+        return Ok(output);
+    }
     match (format.write)(&output, StoredIn::Backend) {
         Some(json) => attempt.succeed(json.ok()),
         None => attempt.fail(),

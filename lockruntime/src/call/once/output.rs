@@ -73,6 +73,10 @@ pub trait Storable<Kind = Plain>: Sized {
     fn write(&self) -> Written;
     #[doc(hidden)]
     fn read(json: &[u8]) -> serde_json::Result<Self>;
+    #[doc(hidden)]
+    fn has_error_status(&self) -> bool {
+        false
+    }
 }
 
 /// A value in JSON. `None` if it stands for an error, which isn't stored.
@@ -107,6 +111,8 @@ pub struct Format<R> {
         expect(dead_code, reason = "only a transaction asks")
     )]
     pub(crate) succeeds: fn(&R) -> bool,
+    /// Whether the output is an `Ok` with a status of 400 or more.
+    pub(crate) has_error_status: fn(&R) -> bool,
     /// The limit for the JSON, in bytes.
     pub(crate) largest: usize,
 }
@@ -137,6 +143,7 @@ impl<R> Format<R> {
                 write: |output, _| output.write(),
                 read: R::read,
                 succeeds: |_| false,
+                has_error_status: |_| false,
                 largest: LARGEST_VALUE,
             },
             PhantomData,
@@ -150,6 +157,7 @@ impl<T: Storable<K>, E, K> OnceOutput<Value<K>> for Result<T, E> {
             write: |output: &Self, _| output.as_ref().ok()?.write(),
             read: |json| T::read(json).map(Ok),
             succeeds: |_| false,
+            has_error_status: |output| output.as_ref().is_ok_and(T::has_error_status),
             largest: LARGEST_VALUE,
         };
         (format, PhantomData)

@@ -30,6 +30,10 @@ impl<T: Storable<K>, K> Storable<WithStatus<K>> for (T, StatusCode) {
     fn read(json: &[u8]) -> serde_json::Result<Self> {
         super::read_with_status(json).map(|(status, value)| (value, status))
     }
+
+    fn has_error_status(&self) -> bool {
+        super::is_error(self.1.as_u16())
+    }
 }
 
 #[diagnostic::do_not_recommend]

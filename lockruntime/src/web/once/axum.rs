@@ -28,6 +28,10 @@ impl<T: Storable<K>, K> Storable<WithStatus<K>> for (StatusCode, T) {
     fn read(json: &[u8]) -> serde_json::Result<Self> {
         super::read_with_status(json)
     }
+
+    fn has_error_status(&self) -> bool {
+        super::is_error(self.0.as_u16())
+    }
 }
 
 #[diagnostic::do_not_recommend]

@@ -2,7 +2,8 @@
 //!
 //! `Json<T>` is stored as its `T`, a status as its number, and a status with a value as a list of the two. A whole response is stored as
 //! [`IdempotencyKeys`](super::IdempotencyKeys) stores it, without its cookies. A status that the layer wouldn't store
-//! counts as an error, and so does [a refusal outside a `Result`](is_bare_error).
+//! counts as an error, and so does [a refusal outside a `Result`](is_bare_error). Inside an `Ok`, a
+//! refusal only counts as one if the function has declared that it did nothing.
 
 #[cfg(feature = "actix")]
 mod actix;
@@ -40,21 +41,25 @@ enum Recorded {
     Whole(Arc<StoredResponse>),
 }
 
+fn is_error(status: u16) -> bool {
+    status >= 400
+}
+
 /// Whether the status of a function without a `Result` stands for its `Err`. Storing it would let a
 /// stranger's 403 lock the owner out. In a transaction, an `Err` would roll back rows that the
 /// function has written on purpose, or with `within`, let a retry write them again.
 fn is_bare_error(status: u16, place: StoredIn) -> bool {
-    status >= 400 && place == StoredIn::Backend
+    is_error(status) && place == StoredIn::Backend
 }
 
 /// Reads the body up to its limit. The returned response has the same body as before.
 ///
 /// `is_success`: the function counts as successful, even if it is stopped while its body is read.
-async fn read_body<R: Recordable>(response: R, is_success: bool) -> (R, Recorded) {
+async fn read_body<R: Recordable>(response: R, status: u16, is_success: bool) -> (R, Recorded) {
     if !response.is_final() {
         return (response, Recorded::NotFinal);
     }
-    let responded = is_success.then(|| Responded::new(None));
+    let responded = is_success.then(|| Responded::new(None).with_error_status(is_error(status)));
     let (response, mut recording) = record(response, LARGEST_BODY);
     // only a body that makes us wait needs a timer, and so a runtime
     let stored = match recording.waits().await {
@@ -157,6 +162,10 @@ macro_rules! outputs {
             fn read(json: &[u8]) -> serde_json::Result<Self> {
                 super::read_status(json)
             }
+
+            fn has_error_status(&self) -> bool {
+                super::is_error(self.as_u16())
+            }
         }
 
         #[diagnostic::do_not_recommend]
@@ -180,6 +189,7 @@ macro_rules! outputs {
                     },
                     read: super::read_response,
                     succeeds: |response| response.status().is_success(),
+                    has_error_status: |_| false,
                     largest: usize::MAX,
                 };
                 (format, PhantomData)
@@ -195,6 +205,9 @@ macro_rules! outputs {
                     },
                     read: |json| super::read_response(json).map(Ok),
                     succeeds: |output| output.as_ref().is_ok_and(|ok| ok.status().is_success()),
+                    has_error_status: |output| {
+                        matches!(output, Ok(ok) if ok.status().has_error_status())
+                    },
                     largest: usize::MAX,
                 };
                 (format, PhantomData)
@@ -205,7 +218,8 @@ macro_rules! outputs {
 
         fn reading(response: $response, is_success: bool) -> Reading {
             Box::pin(async move {
-                let (mut response, recorded) = super::read_body(response, is_success).await;
+                let status = response.status().as_u16();
+                let (mut response, recorded) = super::read_body(response, status, is_success).await;
                 response.extensions_mut().insert(recorded);
                 response
             })
@@ -249,6 +263,9 @@ macro_rules! outputs {
                     read: |json| either::read(json).map(Ok),
                     succeeds: |output| {
                         matches!(output, Ok(ValueOrResponse::Response(ok)) if ok.status().is_success())
+                    },
+                    has_error_status: |output| {
+                        matches!(output, Ok(ValueOrResponse::Response(ok)) if ok.status().has_error_status())
                     },
                     largest: usize::MAX,
                 };
