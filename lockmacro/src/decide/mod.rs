@@ -1,5 +1,6 @@
 //! The second stage: checks that the arguments fit each other and the function, and plans the call.
 
+mod cfg;
 pub(crate) mod combinations;
 mod commits;
 pub(crate) mod foreign_placeholders;

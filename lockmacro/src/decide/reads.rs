@@ -1,40 +1,51 @@
-//! Finds the variables that a key or a fingerprint reads.
+//! Finds the variables and the type parameters that a key or a fingerprint reads.
 //!
 //! A fingerprint that only seems to read an amount gives one request the result of another. So a
 //! name only counts as an expression, outside the scope of any binding with that name, or between
-//! the braces of a format string. We can't know what other macros do with their tokens.
+//! the braces of a format string. We can't know what other macros do with their tokens, or
+//! whether code under `cfg` is compiled.
 
 use proc_macro2::{Ident, TokenStream, TokenTree};
 use quote::{ToTokens, quote};
 use syn::ext::IdentExt;
 use syn::parse::{ParseStream, Parser};
-use syn::{Block, Expr, Lit, Macro, Pat, Stmt, Token, token};
+use syn::{Block, Expr, ExprPath, Lit, Macro, Pat, Stmt, Token, Type, token};
 
+use crate::decide::cfg;
 use crate::parse::computed::Computed;
 use crate::parse::pattern;
+use crate::parse::signature::ungrouped;
 use crate::parse::value::without_group;
 use crate::tokens::list_captured;
 
-/// What a name among the tokens of an unknown macro counts as. Callers choose the answer that
-/// leads to an error.
+/// What a name counts as among the tokens of an unknown macro, or under `cfg`. Callers choose the
+/// answer that leads to an error.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum InUnknownMacro {
+pub(super) enum InDoubt {
     Read,
     NotRead,
 }
 
-/// The names, without `r#`, that the placeholders and the expressions read, also through `with`.
+/// Names without `r#`.
+pub(super) struct Reads {
+    pub(super) variables: Vec<String>,
+    /// The `C` of `C::CODE` or `C::code()`.
+    pub(super) types: Vec<String>,
+}
+
+/// What the placeholders and the expressions read, also through `with`.
 pub(super) fn trace(
     placeholders: &[String],
     values: &[&Expr],
     with: &Computed,
-    in_unknown_macro: InUnknownMacro,
-) -> Vec<String> {
+    in_doubt: InDoubt,
+) -> Reads {
     let roots = placeholders.iter().filter_map(|it| it.split('.').next());
     let mut reader = Reader {
         names: roots.map(|root| root.replace("r#", "")).collect(),
+        types: Vec::new(),
         bound: Vec::new(),
-        in_unknown_macro,
+        in_doubt,
     };
     reader.read_all(values.iter().copied());
     let computed: Vec<_> = with.names().zip(with.expressions()).collect();
@@ -45,14 +56,18 @@ pub(super) fn trace(
             reader.read(expression);
         }
     }
-    reader.names
+    Reads {
+        variables: reader.names,
+        types: reader.types,
+    }
 }
 
 struct Reader {
     names: Vec<String>,
+    types: Vec<String>,
     /// The expression's own variables that are in scope. They hide arguments with their names.
     bound: Vec<Ident>,
-    in_unknown_macro: InUnknownMacro,
+    in_doubt: InDoubt,
 }
 
 impl Reader {
@@ -82,12 +97,41 @@ impl Reader {
         }
     }
 
+    /// Whether this code counts for nothing, because it may not be compiled.
+    fn skips(&self, code: &dyn ToTokens) -> bool {
+        self.in_doubt == InDoubt::NotRead && cfg::has_attribute(code)
+    }
+
     fn read(&mut self, expression: &Expr) {
+        if self.skips(expression) {
+            return;
+        }
+        if self.in_doubt == InDoubt::NotRead
+            && let Some(switch) = cfg::find_switch(expression)
+        {
+            return self.in_scope(|reader| reader.read(switch));
+        }
         match expression {
             Expr::Path(it) => {
                 if let (None, Some(name)) = (&it.qself, it.path.get_ident()) {
                     self.note(&name.unraw().to_string());
                 }
+                self.types.extend(name_type(it));
+            }
+            // `T::clone(&amount)` reads no more than `amount.clone()`.
+            Expr::Call(it) if !it.args.is_empty() => {
+                let known_types = self.types.len();
+                self.read(&it.func);
+                self.types.truncate(known_types);
+                self.read_all(&it.args);
+            }
+            Expr::Struct(it) => {
+                for field in &it.fields {
+                    if !self.skips(field) {
+                        self.read(&field.expr);
+                    }
+                }
+                self.read_all(it.rest.as_deref());
             }
             Expr::Macro(it) => self.read_macro(&it.mac),
             Expr::Async(it) => self.read_block(&it.block),
@@ -116,6 +160,9 @@ impl Reader {
             Expr::Match(it) => {
                 self.read(&it.expr);
                 for arm in &it.arms {
+                    if self.skips(arm) || self.in_doubt == InDoubt::NotRead && cfg::has_macro(&arm.pat) {
+                        continue;
+                    }
                     self.in_scope(|reader| {
                         reader.bind(&arm.pat);
                         reader.read(&arm.body);
@@ -137,12 +184,17 @@ impl Reader {
         self.in_scope(|reader| {
             for statement in &block.stmts {
                 match statement {
+                    // Its variable may still hide an argument.
+                    Stmt::Local(local) if reader.skips(local) => reader.bind(&local.pat),
+                    _ if reader.skips(statement) => {}
                     Stmt::Local(local) => {
                         if let Some(value) = &local.init {
                             reader.read(&value.expr);
                             reader.read_all(value.diverge.as_ref().map(|(_, other)| &**other));
                         }
-                        reader.bind(&local.pat);
+                        if !cfg::has_attribute(local) {
+                            reader.bind(&local.pat);
+                        }
                     }
                     Stmt::Expr(expression, _) => reader.read(expression),
                     Stmt::Macro(statement) => reader.read_macro(&statement.mac),
@@ -182,7 +234,7 @@ impl Reader {
             Ok(())
         };
         let is_known = parser.parse2(tokens.clone()).is_ok();
-        if !is_known && self.in_unknown_macro == InUnknownMacro::Read {
+        if !is_known && self.in_doubt == InDoubt::Read {
             self.read_every_word(tokens.clone());
         }
     }
@@ -244,6 +296,23 @@ impl Reader {
     }
 }
 
+/// The `C` of `C::CODE`, `<C>::CODE` or `<C as Currency>::CODE`. Other places of a type, as in
+/// `PhantomData::<C>`, needn't put anything of it into the value.
+fn name_type(expression: &ExprPath) -> Option<String> {
+    let segments = &expression.path.segments;
+    let first = match &expression.qself {
+        Some(qself) => match ungrouped(&qself.ty) {
+            Type::Path(ty) => ty.path.get_ident()?,
+            _ => return None,
+        },
+        None if segments.len() > 1 && expression.path.leading_colon.is_none() => {
+            &segments.first()?.ident
+        }
+        None => return None,
+    };
+    Some(first.unraw().to_string())
+}
+
 /// The parts of an expression that binds no variables.
 fn list_operands(expression: &Expr) -> Vec<&Expr> {
     match expression {
@@ -251,10 +320,6 @@ fn list_operands(expression: &Expr) -> Vec<&Expr> {
         Expr::Tuple(it) => it.elems.iter().collect(),
         Expr::Call(it) => it.args.iter().chain([&*it.func]).collect(),
         Expr::MethodCall(it) => it.args.iter().chain([&*it.receiver]).collect(),
-        Expr::Struct(it) => {
-            let fields = it.fields.iter().map(|field| &field.expr);
-            fields.chain(it.rest.as_deref()).collect()
-        }
         Expr::Binary(it) => vec![&it.left, &it.right],
         Expr::Index(it) => vec![&it.expr, &it.index],
         Expr::Range(it) => it.start.iter().chain(&it.end).map(AsRef::as_ref).collect(),
