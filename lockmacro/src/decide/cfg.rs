@@ -23,9 +23,12 @@ pub(super) fn has_attribute(code: &dyn ToTokens) -> bool {
 fn starts_with_cfg(tokens: &[TokenTree]) -> bool {
     match tokens {
         [hash, TokenTree::Group(attribute), rest @ ..]
-        | [hash, TokenTree::Punct(_), TokenTree::Group(attribute), rest @ ..]
-            if is_punct(hash, '#') =>
-        {
+        | [
+            hash,
+            TokenTree::Punct(_),
+            TokenTree::Group(attribute),
+            rest @ ..,
+        ] if is_punct(hash, '#') => {
             mentions(attribute.stream(), &|word| word == "cfg") || starts_with_cfg(rest)
         }
         _ => false,
@@ -52,6 +55,7 @@ pub(super) fn has_macro(code: &dyn ToTokens) -> bool {
     let is_call = |[name, bang, arguments]: &[TokenTree; 3]| {
         is_word(name, "cfg") && is_punct(bang, '!') && matches!(arguments, TokenTree::Group(_))
     };
-    let is_inside = |token: &TokenTree| matches!(token, TokenTree::Group(it) if has_macro(&it.stream()));
+    let is_inside =
+        |token: &TokenTree| matches!(token, TokenTree::Group(it) if has_macro(&it.stream()));
     tokens.array_windows().any(is_call) || tokens.iter().any(is_inside)
 }

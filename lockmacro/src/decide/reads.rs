@@ -160,7 +160,9 @@ impl Reader {
             Expr::Match(it) => {
                 self.read(&it.expr);
                 for arm in &it.arms {
-                    if self.skips(arm) || self.in_doubt == InDoubt::NotRead && cfg::has_macro(&arm.pat) {
+                    if self.skips(arm)
+                        || self.in_doubt == InDoubt::NotRead && cfg::has_macro(&arm.pat)
+                    {
                         continue;
                     }
                     self.in_scope(|reader| {

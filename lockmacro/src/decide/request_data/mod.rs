@@ -67,7 +67,8 @@ fn find_missing<'a>(
         &values,
         &args.with,
         InDoubt::NotRead,
-    ).variables;
+    )
+    .variables;
     let resources = [&args.within, &args.pool, &args.manager];
     let resources = resources.into_iter().flatten().filter_map(name_whole);
     let named = args.ignored.iter().flatten().chain(resources);

@@ -358,7 +358,7 @@ fn a_type_parameter_counts_if_the_key_or_the_fingerprint_reads_its_argument() {
             &[
                 ("id; fingerprint = sum", "C"),
                 ("id; fingerprint = \"<sum.cents>\"", "C"),
-                ("id; fingerprint = 1, fingerprint_extra(sum)", "C"),
+                ("id; fingerprint = id, fingerprint_extra(sum)", "C"),
                 ("id; fingerprint = a, with(a = sum.0)", "C"),
                 ("id; fingerprint = digest!(sum), ignore(sum)", "C"),
                 ("id sum", "C"),
