@@ -21,7 +21,7 @@ pub(crate) fn keeps_all(stored: &[u8], rewritten: &[u8]) -> bool {
     }
 }
 
-fn is_part_of(stored: &JsonText<'_>, rewritten: &JsonText<'_>) -> bool {
+pub(super) fn is_part_of(stored: &JsonText<'_>, rewritten: &JsonText<'_>) -> bool {
     let has_unique_names = stored.parts_by_name().len() == stored.parts.len();
     let has_each_part = || {
         let parts = rewritten.parts_by_name();

@@ -1,6 +1,8 @@
 //! One call with `once`: how far its function has come, and its result. [`mod@format`] has the bytes
 //! of that result.
 
+#[cfg(feature = "testing")]
+pub(crate) mod changes;
 mod effects;
 mod format;
 mod function;
