@@ -60,6 +60,39 @@ async fn a_result_that_leaves_the_database_fails() {
     in_database().check(async || pay(1, 990).await).await;
 }
 
+async fn check_move_to_transaction(path: &str) {
+    #[distributed_lock(key = "order:<id>", once = "1h", fingerprint = cents, transaction = tx, pool = db)]
+    async fn pay(db: &PgPool, id: u64, cents: u64) -> anyhow::Result<u64> {
+        Ok(sqlx::query("SELECT 1").execute(tx).await?.rows_affected())
+    }
+    let db = PgPool::connect_lazy("postgres://127.0.0.1/unused").unwrap();
+    db.close().await;
+    let test = Replay::new(path).returning(7);
+    test.check(async || pay(&db, 1, 990).await).await;
+}
+
+#[tokio::test]
+#[should_panic(expected = "add this line to that result:\nmoved to: transaction")]
+async fn a_move_to_transaction_fails_with_the_line_that_confirms_it() {
+    check_move_to_transaction("replays/backend.txt").await;
+}
+
+#[tokio::test]
+async fn a_confirmed_move_to_transaction_passes() {
+    check_move_to_transaction("replays/moved.txt").await;
+}
+
+#[tokio::test]
+#[should_panic(expected = "Keep a plain `once` around it")]
+async fn that_line_does_not_excuse_a_move_to_within() {
+    #[distributed_lock(key = "order:<id>", once = "1h", fingerprint = cents, within = tx)]
+    async fn pay(tx: &mut Unusable, id: u64, cents: u64) -> Result<u64, LockError> {
+        panic!("the function has run")
+    }
+    let test = Replay::new("replays/moved.txt").returning(7);
+    test.check(async || pay(&mut Unusable, 1, 990).await).await;
+}
+
 #[tokio::test]
 async fn a_handler_returns_its_status_with_its_value() {
     #[distributed_lock(key = "order", once = "1h", on_interrupted = "run")]

@@ -53,10 +53,19 @@ macro_rules! check {
 #[actix_web::test]
 async fn a_decline_that_was_taken_back_is_not_stored() {
     check!(status_of_axum, StatusCode, |it: StatusCode| it);
-    check!(status_of_axum, (StatusCode, Json<u8>), |it: StatusCode| (it, Json(1)));
-    check!(status_of_axum, Response, |it: StatusCode| it.into_response());
-    check!(status_of_actix, (String, ActixStatus), |it: ActixStatus| (String::new(), it));
-    check!(status_of_actix, HttpResponse, |it: ActixStatus| HttpResponse::new(it));
+    check!(status_of_axum, (StatusCode, Json<u8>), |it: StatusCode| (
+        it,
+        Json(1)
+    ));
+    check!(status_of_axum, Response, |it: StatusCode| it
+        .into_response());
+    check!(status_of_actix, (String, ActixStatus), |it: ActixStatus| (
+        String::new(),
+        it
+    ));
+    check!(status_of_actix, HttpResponse, |it: ActixStatus| {
+        HttpResponse::new(it)
+    });
 }
 
 #[tokio::test]
@@ -85,7 +94,10 @@ async fn a_strangers_403_before_any_effect_does_not_lock_the_owner_out() {
     let locks = LockManager::memory();
     assert_eq!(locks.scope(pay(8)).await.unwrap(), 403);
     assert_eq!(locks.scope(pay(7)).await.unwrap(), 200);
-    assert_matches!(locks.scope(pay(8)).await, Err(LockError::OtherRequest { .. }));
+    assert_matches!(
+        locks.scope(pay(8)).await,
+        Err(LockError::OtherRequest { .. })
+    );
 }
 
 /// Takes its own effect back, does the `work`, and declines.
@@ -116,7 +128,12 @@ async fn a_function_that_need_not_declare_its_work_stores_its_error_status() {
     async fn runs() -> Result<StatusCode, LockError> {
         Ok(DECLINED)
     }
-    #[distributed_lock(key = "pay", once = "1h", on_interrupted = "refuse", allow(effect_in_helper))]
+    #[distributed_lock(
+        key = "pay",
+        once = "1h",
+        on_interrupted = "refuse",
+        allow(effect_in_helper)
+    )]
     async fn has_helper() -> Result<StatusCode, LockError> {
         Ok(DECLINED)
     }
@@ -126,7 +143,12 @@ async fn a_function_that_need_not_declare_its_work_stores_its_error_status() {
 
 #[tokio::test]
 async fn an_inner_effect_counts_as_work_unless_it_was_taken_back() {
-    #[distributed_lock(key = "fee", once = "1h", on_interrupted = "refuse", fingerprint = false)]
+    #[distributed_lock(
+        key = "fee",
+        once = "1h",
+        on_interrupted = "refuse",
+        fingerprint = false
+    )]
     async fn charge_fee(pays: bool, succeeds: bool) -> anyhow::Result<()> {
         let effect = start_effect();
         if !pays {
@@ -135,7 +157,12 @@ async fn an_inner_effect_counts_as_work_unless_it_was_taken_back() {
         anyhow::ensure!(succeeds);
         Ok(())
     }
-    #[distributed_lock(key = "between", once = "1h", on_interrupted = "run", fingerprint = false)]
+    #[distributed_lock(
+        key = "between",
+        once = "1h",
+        on_interrupted = "run",
+        fingerprint = false
+    )]
     async fn between(pays: bool, succeeds: bool) -> anyhow::Result<()> {
         charge_fee(pays, succeeds).await
     }
@@ -143,7 +170,9 @@ async fn an_inner_effect_counts_as_work_unless_it_was_taken_back() {
         let direct = async { drop(charge_fee(pays, succeeds).await) };
         let deep = async { drop(between(pays, succeeds).await) };
         let spawned = async {
-            let task = LockManager::current().unwrap().scope(charge_fee(pays, succeeds));
+            let task = LockManager::current()
+                .unwrap()
+                .scope(charge_fee(pays, succeeds));
             drop(tokio::spawn(task).await.unwrap());
         };
         assert_eq!(is_stored(decline_after(direct)).await, pays);

@@ -19,7 +19,7 @@ use crate::stored::LARGEST_VALUE;
 use crate::telemetry;
 
 /// A set of two members has the same order in this many copies once in 2⁶⁴ calls.
-const COPIES: usize = 64;
+pub(super) const COPIES: usize = 64;
 
 /// Warns if a retry won't get the value, because only this call knows its type and the cause.
 pub(super) fn write<T: Serialize + DeserializeOwned>(value: &T) -> Result<Vec<u8>> {
@@ -76,13 +76,25 @@ fn is_same<T: Serialize>(
     if discriminant(value) != discriminant(copy) && !is_cow::<T>() {
         return false;
     }
+    let unordered = || Digest::of_unordered(value).ok();
+    has_same_content(digest, unordered, copy, json, read)
+}
+
+/// The part of [`is_same`] that only needs the value's digests.
+pub(super) fn has_same_content<T: Serialize>(
+    digest: Digest,
+    unordered: impl FnOnce() -> Option<Digest>,
+    copy: &T,
+    json: &[u8],
+    read: fn(&[u8]) -> Result<T>,
+) -> bool {
     let Ok(of_copy) = Digest::of(copy) else {
         return false;
     };
     if of_copy == digest {
         return true;
     }
-    if Digest::of_unordered(value).ok() != Digest::of_unordered(copy).ok() {
+    if unordered() != Digest::of_unordered(copy).ok() {
         return false;
     }
     // Only the order within a text has changed. A set's order settles after one reading, or is
@@ -92,18 +104,12 @@ fn is_same<T: Serialize>(
     has_settled || (0..COPIES).any(|_| digest_of(json).is_some_and(|other| other != of_copy))
 }
 
-fn is_cow<T>() -> bool {
+pub(super) fn is_cow<T>() -> bool {
     let name = |full: &'static str| full.split('<').next();
     name(type_name::<T>()) == name(type_name::<std::borrow::Cow<'_, str>>())
 }
 
-/// The JSON that a call would store, without the checks of [`write`].
-#[cfg(feature = "testing")]
-pub(crate) fn to_stored_json<T: Serialize>(value: &T) -> Result<Vec<u8>> {
-    serialize(value).map(|(json, _)| json)
-}
-
-fn serialize<T: Serialize>(value: &T) -> Result<(Vec<u8>, Digest)> {
+pub(super) fn serialize<T: Serialize>(value: &T) -> Result<(Vec<u8>, Digest)> {
     let mut json = serde_json::to_vec(value)?;
     let digest = Digest::of(value)?;
     if json == b"null" {

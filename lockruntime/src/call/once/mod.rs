@@ -5,6 +5,8 @@ mod digest;
 mod effect;
 mod json;
 mod opaque;
+#[cfg(feature = "testing")]
+pub(crate) mod original;
 mod output;
 #[cfg(feature = "testing")]
 pub(crate) mod probe;
@@ -19,8 +21,6 @@ pub(crate) use attempt::Attempt;
 #[cfg(any(feature = "actix", feature = "axum"))]
 pub(crate) use attempt::Responded;
 pub use effect::{StartedEffect, start_effect};
-#[cfg(feature = "testing")]
-pub(crate) use json::to_stored_json;
 #[cfg(any(feature = "actix", feature = "axum"))]
 pub(crate) use json::warn_of_lost_value;
 pub(crate) use json::{read_without_lending, write_if_readable};

@@ -178,7 +178,12 @@ impl<T: Serialize + DeserializeOwned> Storable for T {
     }
 
     fn read(json: &[u8]) -> serde_json::Result<Self> {
-        json::read(json)
+        let value = json::read(json);
+        #[cfg(feature = "testing")]
+        if let Ok(copy) = &value {
+            super::probe::compare_with_original(copy, json);
+        }
+        value
     }
 }
 

@@ -5,22 +5,26 @@
 //! then compares what the call has asked for, and what it has read, with the form.
 
 mod file;
+mod package;
+mod places;
 mod readable;
 mod sample;
-mod values;
+mod verdict;
 
 use std::env;
-use std::path::PathBuf;
+use std::panic::Location;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use serde::Serialize;
 
-use crate::call::once::probe::{Place, ReadBack};
-use crate::call::once::to_stored_json;
+use crate::call::once::original::Original;
+use crate::call::once::probe::ReadBack;
 use crate::fingerprint::fingerprint;
-use crate::stored::{Mismatch, RecordedHeader};
+use crate::stored::RecordedHeader;
 use file::{Form, Recording};
-use sample::Outcome;
+use sample::Repair;
 
 const HOW_TO_RECORD: &str =
     "run this test once with LOCK_RECORD=1, outside CI, and commit the file";
@@ -48,46 +52,60 @@ const HOW_TO_RECORD: &str =
 ///
 /// # Panics
 ///
-/// If you drop it without having awaited [`check`](Self::check) or [`refuses`](Self::refuses).
+/// If you drop it without having awaited [`check`](Self::check). If the sample has needed
+/// [a repair](crate::testing#after-a-careless-deploy), also without [`refuses`](Self::refuses).
 #[derive(Debug)]
 #[must_use = "call `check`"]
 pub struct Replay {
     path: PathBuf,
-    /// The JSON of [`returning`](Self::returning).
-    value: Option<String>,
+    /// The package's folder is unknown, so `path` counts from the current one.
+    is_path_uncertain: bool,
+    /// The value of [`returning`](Self::returning).
+    value: Option<Arc<Original>>,
     /// JSON pointers to the parts of the value that may be `null` or empty.
     may_be_empty: Vec<String>,
-    is_used: AtomicBool,
+    has_checked: AtomicBool,
+    has_checked_refusal: AtomicBool,
+    /// A repair has served the sample.
+    has_repair: AtomicBool,
 }
 
 impl Replay {
-    /// Creates a test with this file. `cargo test` resolves a relative path from your package's
-    /// folder. Give each sample its own file.
+    /// Creates a test with this file. A relative path counts from your package's folder, wherever
+    /// the test runs. Give each sample its own file.
+    #[track_caller]
     pub fn new(path: impl Into<PathBuf>) -> Self {
+        let path = path.into();
+        let package = package::find_folder(Path::new(Location::caller().file()));
         Self {
-            path: path.into(),
+            is_path_uncertain: package.is_none() && path.is_relative(),
+            path: package.unwrap_or_default().join(path),
             value: None,
             may_be_empty: Vec::new(),
-            is_used: AtomicBool::new(false),
+            has_checked: AtomicBool::new(false),
+            has_checked_refusal: AtomicBool::new(false),
+            has_repair: AtomicBool::new(false),
         }
     }
 
     /// Sets the value that the test records as the sample's result.
     ///
     /// That is [what the function stores](crate::guide::once#handlers): the `T` of its
-    /// `Result<T, E>` or `Json<T>`, or `(201, value)` with a status. Fill every field.
+    /// `Result<T, E>` or `Json<T>`, or `(201, value)` with a status. Fill every field. Pass the
+    /// function's own type, and no reference, so that the test can see an enum's variant.
     ///
     /// # Panics
     ///
     /// If JSON can't represent `value`.
     #[track_caller]
     pub fn returning(mut self, value: impl Serialize) -> Self {
-        let json = to_stored_json(&value).expect("`once` must be able to store the value as JSON");
+        let original =
+            Original::of(&value).expect("`once` must be able to store the value as JSON");
         // JSON has one `null` for a `None`, and for a `()` that has nothing to fill.
-        if json.starts_with(b" ") || fingerprint(&value) == fingerprint(&()) {
+        if original.json.starts_with(' ') || fingerprint(&value) == fingerprint(&()) {
             self.may_be_empty.push(String::new());
         }
-        self.value = Some(String::from_utf8_lossy(&json).into_owned());
+        self.value = Some(Arc::new(original));
         self
     }
 
@@ -109,7 +127,7 @@ impl Replay {
     /// With the cause and its fix, if a retry wouldn't get a recorded result, or if nothing is
     /// recorded. If the environment variable `CI` is set, also if today's form isn't recorded.
     pub async fn check<R>(&self, call: impl AsyncFnMut() -> R) {
-        self.is_used.store(true, Ordering::Relaxed);
+        self.has_checked.store(true, Ordering::Relaxed);
         let verdict = self.check_forms(call).await;
         self.conclude(verdict);
     }
@@ -117,13 +135,15 @@ impl Replay {
     /// Checks that a call with the sample's key but other data, such as another amount, currency or
     /// user, gets [`OtherRequest`](crate::LockError::OtherRequest).
     ///
-    /// [`check`](Self::check) alone passes if the fingerprint leaves such data out.
+    /// [`check`](Self::check) alone passes if the fingerprint leaves such data out, while this alone
+    /// would pass if every retry were refused. So call both on the same `Replay`.
     ///
     /// # Panics
     ///
-    /// If the call gets a recorded result that has a fingerprint, or if none has one.
+    /// If the call gets a recorded result that has a fingerprint, also through a repair, or if none
+    /// has one.
     pub async fn refuses<R>(&self, call: impl AsyncFnMut() -> R) {
-        self.is_used.store(true, Ordering::Relaxed);
+        self.has_checked_refusal.store(true, Ordering::Relaxed);
         let verdict = self.check_refusal(call).await;
         self.conclude(verdict);
     }
@@ -137,9 +157,12 @@ impl Replay {
     async fn check_forms<R>(&self, mut call: impl AsyncFnMut() -> R) -> Result<(), String> {
         let recording = Recording::read(&self.path)?;
         for (line, old) in &recording.forms {
-            let mut now = sample::run(&mut call, &old.header, &old.value).await?;
-            compare(old, &now)
+            let mut now = sample::run(&mut call, &old.header, &old.value, None).await?;
+            verdict::check_retry(old, &now)
                 .map_err(|cause| format!("for the result in line {line}, {cause}"))?;
+            if now.repair == Some(Repair::Served) {
+                self.has_repair.store(true, Ordering::Relaxed);
+            }
             now.resume_panic();
         }
 
@@ -147,18 +170,28 @@ impl Replay {
             env::var_os("CI").is_some_and(|it| !it.is_empty() && it != "false" && it != "0");
         let records = !is_ci && env::var_os("LOCK_RECORD").is_some_and(|it| it == "1");
         let newest = recording.forms.last().map(|(_, form)| &form.value);
+        if newest.is_none() && self.is_path_uncertain {
+            return Err(
+                "the file isn't in the current folder, and the package's folder is unknown; run \
+                 the test with cargo, or set CARGO_MANIFEST_DIR"
+                    .to_owned(),
+            );
+        }
         if newest.is_none() && !records {
             return Err(format!("nothing is recorded; {HOW_TO_RECORD}"));
         }
-        let Some(value) = self.value.as_ref().or(newest) else {
+        let Some(value) = self.value.as_ref().map(|it| &it.json).or(newest) else {
             return Err(
                 "the function never runs, so give the test its result with `returning`".to_owned(),
             );
         };
-        let now = sample::run(&mut call, &RecordedHeader::default(), value).await?;
+        let any_header = RecordedHeader::default();
+        let now = sample::run(&mut call, &any_header, value, self.value.clone()).await?;
         let is_opaque = matches!(now.value, Some(ReadBack::Opaque));
-        let today = make_form(now, value)?;
-        if recording.forms.iter().any(|(_, old)| old.covers(&today)) {
+        let today = verdict::make_form(now, value)?;
+        // A form without a TTL passes, but recording adds one with it.
+        let is_enough = |old: &Form| old.covers(&today) && (old.ttl.is_some() || !records);
+        if recording.forms.iter().any(|(_, old)| is_enough(old)) {
             return Ok(());
         }
         if is_ci {
@@ -177,7 +210,7 @@ impl Replay {
     }
 
     fn check_filled(&self, json: &str) -> Result<(), String> {
-        let mut empty = values::list_empty(json).into_iter();
+        let mut empty = places::list_empty(json).into_iter();
         match empty.find(|pointer| !self.may_be_empty.contains(pointer)) {
             Some(pointer) => Err(format!(
                 "the value {json} has nothing at {pointer:?}, so the test couldn't notice if the \
@@ -204,22 +237,8 @@ impl Replay {
             ));
         }
         for (line, old) in &forms {
-            let mut now = sample::run(&mut call, &old.header, &old.value).await?;
-            if now.call.key != old.key {
-                return Err(format!(
-                    "the other request has the key {:?}, so it would run. Give it the sample's \
-                     key, {:?}, and only change its data",
-                    now.call.key, old.key
-                ));
-            }
-            compare_function(old, &now)?;
-            if now.call.mismatch != Some(Mismatch::Fingerprint) {
-                return Err(format!(
-                    "the other request gets the result in line {line}, because the fingerprint \
-                     leaves out what differs. Add that data to it; in a running service, with \
-                     `fingerprint_extra`"
-                ));
-            }
+            let mut now = sample::run(&mut call, &old.header, &old.value, None).await?;
+            verdict::check_refusal(*line, old, &mut now)?;
             now.resume_panic();
         }
         Ok(())
@@ -228,115 +247,24 @@ impl Replay {
 
 impl Drop for Replay {
     fn drop(&mut self) {
-        if !self.is_used.load(Ordering::Relaxed) && !std::thread::panicking() {
-            self.conclude(Err(
-                "nothing was checked; call `check`, and await it".to_owned()
-            ));
+        if std::thread::panicking() {
+            return;
         }
+        let missing = match (
+            *self.has_checked.get_mut(),
+            *self.has_checked_refusal.get_mut(),
+        ) {
+            (false, false) => "nothing was checked; call `check`, and await it",
+            (false, true) => {
+                "`refuses` alone also passes if every retry is refused; call `check` on the same \
+                 `Replay`, and await it"
+            }
+            (true, false) if *self.has_repair.get_mut() => {
+                "a repair serves the sample, but nothing shows that it refuses other requests; \
+                 call `refuses` on the same `Replay` for another user, amount and currency"
+            }
+            (true, _) => return,
+        };
+        self.conclude(Err(missing.to_owned()));
     }
-}
-
-/// Says why a retry wouldn't get the old result, unchanged.
-fn compare(old: &Form, now: &Outcome) -> Result<(), String> {
-    if now.call.key != old.key {
-        return Err(format!(
-            "the key has changed from {:?} to {:?}, so a retry would run the function again. \
-             Restore the key, or use both keys as in `lockruntime::guide::key_changes`",
-            old.key, now.call.key
-        ));
-    }
-    if let (Place::Backend, Place::Database) | (Place::Database, Place::Backend) =
-        (old.place, now.call.place)
-    {
-        return Err(
-            "the result has moved between the backend and your database, with `within` or \
-                    `transaction`, so a retry would run the function again. Follow \
-                    `lockruntime::guide::key_changes`"
-                .to_owned(),
-        );
-    }
-    compare_function(old, now)?;
-    compare_fingerprint(old, now)?;
-    let json = now.read_json(&old.value).map_err(|cause| {
-        format!(
-            "the value can't be read any more, so retries would get `NoResult`: {cause}. Give a \
-             new field `#[serde(default)]`, keep a stored name with `#[serde(rename)]`, and keep \
-             the types of the other fields. A struct must stay a struct"
-        )
-    })?;
-    match values::find_change(old.reads_as.as_ref().unwrap_or(&old.value), json) {
-        Some(change) => Err(format!(
-            "retries would get another value: {change}. Keep a renamed field's stored name with \
-             `#[serde(rename)]`. If you mean this change, add this line to that result:\n{}",
-            file::format_reads_as(json)
-        )),
-        None => Ok(()),
-    }
-}
-
-fn compare_function(old: &Form, now: &Outcome) -> Result<(), String> {
-    if !matches!(now.call.mismatch, Some(Mismatch::Function(_))) {
-        return Ok(());
-    }
-    let name = &old.header.name;
-    let fix = if old.header.of_type == 0 {
-        format!("`result_name = \"{name}\"`")
-    } else {
-        format!("`result_name = \"Type::{name}\"`, with the former name of its type for `Type`")
-    };
-    Err(format!(
-        "the name of the function or its type has changed, so retries would get `NoResult`. Keep \
-         the stored name with {fix}"
-    ))
-}
-
-fn compare_fingerprint(old: &Form, now: &Outcome) -> Result<(), String> {
-    let (before, after) = (&old.header.fingerprint, &now.call.header.fingerprint);
-    if before.is_empty() || before == after {
-        return Ok(());
-    }
-    Err(if after.is_empty() {
-        "the fingerprint is gone, so any request with this key would get the result. Restore it"
-            .to_owned()
-    } else if old.request == now.request && old.extras != now.extras {
-        format!(
-            "the fingerprint's extras have changed from {} to {}, so retries would get \
-             `OtherRequest`. A new extra must be `None` for earlier requests, and an old one must \
-             keep its name and its type",
-            old.extras, now.extras
-        )
-    } else {
-        format!(
-            "the fingerprint has changed from {} to {}, so retries would get `OtherRequest`. If \
-             the sample call is the same as before, give the fingerprint its old names and types, \
-             and add new data with `fingerprint_extra`, or as a field with \
-             `#[serde(default, skip_serializing_if = \"…\")]`, where the default is the skipped value",
-            old.request, now.request
-        )
-    })
-}
-
-/// What today's code would store for the sample, if its function returned `value`.
-fn make_form(mut now: Outcome, value: &str) -> Result<Form, String> {
-    let unfit = |cause| {
-        format!(
-            "the value of `returning` isn't what the function stores: {cause}. Pass the `T` of its \
-             `Result<T, E>` or `Json<T>`, or `(201, value)` with a status. For a whole response, see \
-             `lockruntime::testing`"
-        )
-    };
-    let json = now.read_json(value).map_err(unfit)?.to_owned();
-    if let Some(change) = values::find_change(value, &json) {
-        return Err(unfit(change));
-    }
-    now.resume_panic();
-    Ok(Form {
-        key: now.call.key,
-        place: now.call.place,
-        header: now.call.header,
-        request: now.request,
-        extras: now.extras,
-        value: json,
-        reads_as: None,
-    })
 }

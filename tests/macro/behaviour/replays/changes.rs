@@ -1,5 +1,7 @@
 //! Which changes of a service fail its replay test.
 
+use std::time::Duration;
+
 use lockruntime::{LockError, distributed_lock};
 use serde::{Deserialize, Serialize};
 
@@ -252,7 +254,7 @@ staged! { fn a_new_field_with_a_default_passes_and_ci_wants_it_recorded():
     }
     IN_CI => {
         check_with_tax().await;
-        assert_fails(check(MONEY, receipt()), &["line 12", r#"200 at "/tax" is lost"#]).await;
+        assert_fails(check(MONEY, receipt()), &["line 14", r#"200 at "/tax" is lost"#]).await;
     }
 }
 
@@ -279,7 +281,7 @@ staged! { fn refuses_only_passes_if_the_fingerprint_refuses():
         assert_fails(test.refuses(in_euros), &["nothing is recorded"]).await;
         check_version(no_fingerprint::charge).await;
         assert_fails(test.refuses(in_euros), &["no recorded result has a fingerprint"]).await;
-        check(MONEY, receipt()).await;
+        test.check(async || with_extra::charge(request("USD")).await).await;
         test.refuses(in_euros).await;
 
         let ignored = test.refuses(async || moved::charge(request("EUR")).await);
@@ -290,6 +292,46 @@ staged! { fn refuses_only_passes_if_the_fingerprint_refuses():
         assert_fails(other_name, &["result_name"]).await;
         let own_assertion = test.refuses(async || drop(in_euros().await.unwrap()));
         assert_fails(own_assertion, &["called `Result::unwrap()`"]).await;
+    }
+}
+
+staged! { fn refuses_fails_without_check():
+    RECORDING => { check(MONEY, receipt()).await }
+    LOCALLY => {
+        let in_euros = async || with_extra::charge(request("EUR")).await;
+        assert_fails(async { replay(receipt()).refuses(in_euros).await }, &["`refuses` alone"]).await;
+
+        let test = replay(receipt());
+        test.refuses(in_euros).await;
+        test.check(async || moved::charge(request("USD")).await).await;
+    }
+}
+
+async fn check_ttl(hours: u64) {
+    #[distributed_lock(key = "invoice", once = Duration::from_hours(hours), on_interrupted = "run", ignore(hours))]
+    async fn charge(hours: u64) -> Result<u8, LockError> {
+        call_bank()
+    }
+    replay(1).check(async || charge(hours).await).await;
+}
+
+staged! { fn a_shorter_ttl_fails_and_ci_wants_a_longer_one_recorded():
+    RECORDING => {
+        check_ttl(24).await;
+        assert_fails(check_ttl(1), &["from 1day to 1h", "run the function again", "line `ttl`"]).await;
+    }
+    IN_CI => {
+        check_ttl(24).await;
+        assert_fails(check_ttl(48), &["a new form"]).await;
+        std::fs::write(file(), read_file().replace("ttl: 1day\n", "")).unwrap();
+        check_ttl(1).await;
+    }
+    // A file without the line gains it.
+    RECORDING => {
+        check_ttl(3_653 * 24).await;
+        check_ttl(3_653 * 24).await;
+        assert_eq!(read_file().matches("ttl: ").count(), 1);
+        assert_fails(check_ttl(3_653 * 24 - 1), &["the TTL has dropped"]).await;
     }
 }
 
@@ -326,7 +368,7 @@ staged! { fn a_damaged_file_fails():
             (text.replace("fingerprint: ", "# ").into(), "line 4 has no line `fingerprint`"),
             (text.replace("\"}", "").into(), "invalid `value`"),
             (text.replace("key: ", "<<<<<<< HEAD\nkey: ").into(), "line 4 is unexpected"),
-            ((text.clone() + "value: 1").into(), "line 11 is unexpected"),
+            ((text.clone() + "value: 1").into(), "line 13, the value can't be read"),
             ((text.clone() + "read as: 1").into(), "unknown line `read as`"),
             (utf_16, "UTF-8"),
         ];

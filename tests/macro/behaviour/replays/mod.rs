@@ -17,7 +17,10 @@ macro_rules! staged {
 }
 
 mod changes;
+mod files;
+mod repairs;
 mod samples;
+mod values;
 
 use std::panic::AssertUnwindSafe;
 use std::process::Command;

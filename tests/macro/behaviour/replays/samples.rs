@@ -20,7 +20,7 @@ async fn charge<T: Serialize + DeserializeOwned>(
     call_bank()
 }
 
-async fn sample<T: Serialize + DeserializeOwned>() -> Result<T, LockError> {
+pub(super) async fn sample<T: Serialize + DeserializeOwned>() -> Result<T, LockError> {
     charge(LockManager::memory(), 1).await
 }
 
@@ -107,6 +107,29 @@ staged! { fn a_call_that_comes_after_its_sample_does_not_run():
         start.send(()).unwrap();
         let error = task.unwrap().await.unwrap().unwrap_err();
         assert!(error.to_string().contains("outlived the sample"), "{error}");
+    }
+}
+
+staged! { fn a_retry_that_a_passing_sample_leaves_behind_does_not_run():
+    RECORDING => {
+        let mut tasks = Vec::new();
+        let (start, started) = tokio::sync::watch::channel(());
+        let with_retries = async || {
+            let retry = |mut started: tokio::sync::watch::Receiver<()>| async move {
+                started.changed().await.unwrap();
+                sample::<u8>().await
+            };
+            tasks.push(tokio::spawn(retry(started.clone())));
+            let (runtime, blocking) = (tokio::runtime::Handle::current(), retry(started.clone()));
+            tasks.push(tokio::task::spawn_blocking(move || runtime.block_on(blocking)));
+            sample::<u8>().await
+        };
+        replay(1).check(with_retries).await;
+        start.send(()).unwrap();
+        for task in tasks {
+            let error = task.await.unwrap().unwrap_err();
+            assert!(error.to_string().contains("outlived the sample"), "{error}");
+        }
     }
 }
 
