@@ -170,7 +170,12 @@ impl LockManager {
         &self,
         key: impl ResolveKey,
     ) -> Result<ResultLookup<T>, LockError> {
-        self.look_up(&key.target(self)?.key).await
+        let key = key.target(self)?.key;
+        #[cfg(feature = "testing")]
+        if let Some(result) = crate::call::once::probe::answer_lookup(&key) {
+            return ResultLookup::parse(&key, result);
+        }
+        self.look_up(&key).await
     }
 
     /// Like [`result`](Self::result), for a function with `once` and either `within` or
@@ -195,6 +200,10 @@ impl LockManager {
         key: impl ResolveKey,
     ) -> Result<ResultLookup<T>, LockError> {
         let key = key.target(self)?.key;
+        #[cfg(feature = "testing")]
+        if let Some(result) = crate::call::once::probe::answer_lookup(&key) {
+            return ResultLookup::parse(&key, result);
+        }
         match self.committed(pool.database(), key.clone(), false).await? {
             Some(result) => ResultLookup::parse(&key, result),
             None if self.stores_results() => self.look_up(&key).await,
