@@ -158,6 +158,7 @@ fn each_example_that_a_guide_copies_is_tested() {
 fn the_code_of_testing_is_tested() {
     Page::read("lockruntime/src/docs/testing.md")
         .file("tests/pages/guide/snippets.rs")
+        .file("tests/pages/lasting_results/replay.rs")
         .assert_same();
 }
 

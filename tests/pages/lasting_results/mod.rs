@@ -3,6 +3,7 @@
 mod bank;
 mod code;
 mod refunds;
+mod replay;
 
 use std::sync::atomic::Ordering::SeqCst;
 
