@@ -33,7 +33,8 @@ staged! { fn a_value_that_a_call_would_not_store_fails():
         assert_fails(check(Outcome::Paid { id: 1 }), NOT_STORED).await;
         assert_fails(check(patch()), NOT_STORED).await;
         assert_fails(check(vec![Some(f64::NAN)]), NOT_STORED).await;
-        assert_fails(replay(&patch()).check(sample::<Patch>), NOT_STORED).await;
+        let borrowed = &patch();
+        assert_fails(replay(borrowed).check(sample::<Patch>), NOT_STORED).await;
         assert_fails(replay([patch()]).check(sample::<Vec<Patch>>), NOT_STORED).await;
         assert_fails(check("x".repeat(256 * 1_024)), &["larger than 256 KiB"]).await;
         assert!(!std::fs::exists(file()).unwrap());
