@@ -5,6 +5,8 @@ mod digest;
 mod effect;
 mod json;
 mod opaque;
+#[cfg(feature = "testing")]
+pub(crate) mod original;
 mod output;
 #[cfg(feature = "testing")]
 pub(crate) mod probe;
@@ -19,8 +21,6 @@ pub(crate) use attempt::Attempt;
 #[cfg(any(feature = "actix", feature = "axum"))]
 pub(crate) use attempt::Responded;
 pub use effect::{StartedEffect, start_effect};
-#[cfg(feature = "testing")]
-pub(crate) use json::to_stored_json;
 #[cfg(any(feature = "actix", feature = "axum"))]
 pub(crate) use json::warn_of_lost_value;
 pub(crate) use json::{read_without_lending, write_if_readable};
@@ -43,6 +43,11 @@ pub async fn stored<R, F: Future<Output = R>>(
 ) -> Result<R, LockError> {
     let attempt = Attempt::begin(call)?;
     let output = attempt.around(function).await;
+    // A stored decline, or a stranger's 403, would lock the owner out until it expires.
+    if (format.has_error_status)(&output) && attempt.has_done_nothing() {
+        attempt.fail();
+        return Ok(output);
+    }
     match (format.write)(&output, StoredIn::Backend) {
         Some(json) => attempt.succeed(json.ok()),
         None => attempt.fail(),
