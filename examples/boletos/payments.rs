@@ -1,6 +1,6 @@
 //! The payment, which both frameworks share.
 
-use lockruntime::{LockError, distributed_lock};
+use lockruntime::{LockError, LockManager, ResultLookup, distributed_lock, key};
 
 use crate::bank::{Bank, BankError, Charge, Receipt};
 
@@ -36,12 +36,28 @@ async fn charge_once(bank: &Bank, id: u64, cents: u64) -> Result<Receipt, PayErr
 }
 
 pub async fn pay(bank: &Bank, id: u64, cents: u64) -> Result<Receipt, PayError> {
-    let outcome = charge_once(bank, id, cents).await;
+    let outcome = match charge_once(bank, id, cents).await {
+        Err(PayError::Lock(error @ LockError::NoResult { .. })) => {
+            read_recorded(id).await?.ok_or(error.into())
+        }
+        outcome => outcome,
+    };
     let receipt = outcome.inspect_err(|error| tracing::warn!(id, ?error, "payment failed"))?;
     if receipt.cents != cents {
         return Err(PayError::OtherAmount);
     }
     Ok(receipt)
+}
+
+/// Reads a receipt that an operator has restored, which names no function.
+async fn read_recorded(id: u64) -> Result<Option<Receipt>, LockError> {
+    let Some(locks) = LockManager::current() else {
+        return Ok(None);
+    };
+    Ok(match locks.result(key!("boleto:<id>")).await? {
+        ResultLookup::Found(found) if found.function.is_none() => found.value,
+        _ => None,
+    })
 }
 
 #[tokio::test]

@@ -1,17 +1,21 @@
 //! `record`: what it stores, and that its keys are those of the attribute.
 
+use std::assert_matches;
 use std::io::Write;
 use std::process::{Command, Stdio};
 
 use lockruntime::cli::{NOT_HELD, SUCCESS, USAGE_ERROR};
-use lockruntime::{LockError, LockManager, distributed_lock, key};
+use lockruntime::{
+    FingerprintMatch, LockError, LockManager, RequestFingerprint, ResultLookup, distributed_lock,
+    key,
+};
 use serde_json::json;
 use tests::RedisServer;
 use tests::lockctl::{Output, lockctl};
 use tests::server::{Folder, Settings};
 
 use crate::copying::{count_writes, counts, is_about, listed, store};
-use crate::{DAY, interrupt, interrupt_with_ttl, on_each_backend};
+use crate::{DAY, interrupt, interrupt_with_ttl, on_each_backend, on_redis_and_postgres};
 
 /// A call that returns 0 has run the function.
 #[distributed_lock(
@@ -40,7 +44,7 @@ pub(crate) fn record(
 }
 
 #[tokio::test]
-async fn retries_get_the_recorded_value_and_a_stored_result_stays() {
+async fn retries_without_a_fingerprint_get_the_recorded_value_and_a_stored_result_stays() {
     on_each_backend(async |url, locks| {
         interrupt(locks, "boleto:2").await;
         store(locks, "boleto:3", 5).await;
@@ -54,7 +58,7 @@ async fn retries_get_the_recorded_value_and_a_stored_result_stays() {
             assert!(!format!("{output:?}").contains("70707070"), "{output:?}");
         }
         for (id, receipt) in [(1, 707_070_702), (2, 707_070_703), (3, 5)] {
-            assert_eq!(locks.scope(pay(id, 990)).await.unwrap(), receipt);
+            assert_eq!(store(locks, &format!("boleto:{id}"), 0).await, receipt);
         }
         assert!(is_about(
             locks.stored_result("boleto:1").await.unwrap(),
@@ -65,6 +69,109 @@ async fn retries_get_the_recorded_value_and_a_stored_result_stays() {
         assert!(repeat.out.ends_with("\nnothing to write\n"), "{repeat:?}");
     })
     .await;
+}
+
+/// Checks that the key's value is 7, and that only a call without a fingerprint gets it.
+async fn assert_request_is_unknown(url: &str, locks: &LockManager, id: u64) {
+    let key = format!("boleto:{id}");
+    let refusal = locks.scope(pay(id, 990)).await.unwrap_err();
+    assert_matches!(refusal, LockError::NoResult { claimed: false, .. });
+    let text = refusal.to_string();
+    assert!(text.contains("recorded without its request"), "{text}");
+    assert!(
+        !text.contains("replace") && !text.contains("forget"),
+        "{text}"
+    );
+    assert_eq!(store(locks, &key, 0).await, 7);
+
+    let Ok(ResultLookup::Found(found)) = locks.result::<u64>(&key).await else {
+        panic!("{key} has no result");
+    };
+    let compared = found.compare_fingerprint(&RequestFingerprint::text("unknown"));
+    assert_eq!(compared.unwrap(), FingerprintMatch::Absent);
+    assert_eq!((found.value, found.function), (Some(7), None));
+    let shown = lockctl(url, &["show", &key]).out;
+    assert!(shown.contains("Serving recorded results"), "{shown}");
+    let listed = lockctl(url, &["results", &key, "--json"]).json();
+    assert_eq!(listed["results"][0]["hasFingerprint"], false);
+}
+
+#[tokio::test]
+async fn no_call_with_a_fingerprint_gets_an_operators_value_for_an_unknown_request() {
+    on_redis_and_postgres(async |url, locks| {
+        let plan = record(url, "boleto:<id>", "id,n\n1,7\n", &["--value=n"]);
+        assert!(plan.complaints.contains("even to the owner"), "{plan:?}");
+        record(url, "boleto:<id>", "id,n\n1,7\n", &["--value=n", "--write"]);
+        record(url, "boleto:<id>", "id\n2\n", &["--write"]);
+        record(
+            url,
+            "boleto:<id>",
+            "id\n3\n4\n5\n",
+            &["--interrupted", "--write"],
+        );
+        assert_eq!(
+            lockctl(url, &["resolve", "boleto:4", "--done"]).code,
+            SUCCESS
+        );
+        for words in [
+            &["resolve", "boleto:2", "--done=7", "--replace"][..],
+            &["resolve", "boleto:3", "--done=7"],
+            &["resolve", "boleto:4", "--done=7", "--replace"],
+        ] {
+            let output = lockctl(url, words);
+            assert_eq!(output.code, SUCCESS, "{output:?}");
+            assert!(
+                output.complaints.contains("even to the owner"),
+                "{output:?}"
+            );
+        }
+        let answer = async { Ok::<_, ()>(lockruntime::Resolution::Done(7)) };
+        locks.resolve("boleto:5", answer).await.unwrap().unwrap();
+        for id in 1..=5 {
+            assert_request_is_unknown(url, locks, id).await;
+        }
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn a_copy_of_a_recorded_result_has_an_unknown_request_too() {
+    let source = RedisServer::start();
+    record(
+        &source.url(),
+        "boleto:<id>",
+        "id,n\n1,7\n",
+        &["--value=n", "--write"],
+    );
+    on_redis_and_postgres(async |url, locks| {
+        let copy = lockctl(url, &["copy", "--from", &source.url(), "--write"]);
+        assert_eq!(copy.code, SUCCESS, "{copy:?}");
+        assert_request_is_unknown(url, locks, 1).await;
+    })
+    .await;
+}
+
+#[test]
+fn a_recorded_result_does_not_give_its_recording_as_its_start() {
+    let server = RedisServer::start();
+    let url = server.url();
+    let folder = Folder::new("record");
+    for (id, option) in [(1, "--value=id"), (2, "--interrupted")] {
+        let path = folder.path().join("rows.csv");
+        std::fs::write(&path, format!("id\n{id}\n")).unwrap();
+        let path = path.to_str().unwrap();
+        lockctl(
+            &url,
+            &["record", "<id>", path, "--ttl=forever", option, "--write"],
+        );
+    }
+    lockctl(&url, &["resolve", "2", "--done=7"]);
+    for key in ["1", "2"] {
+        let listed = lockctl(&url, &["results", key, "--json"]).json();
+        assert_eq!(listed["results"][0]["neverExpires"], true, "{listed}");
+        assert_eq!(listed["results"][0]["startedAt"], json!(null), "{listed}");
+        assert!(!lockctl(&url, &["show", key]).out.contains("started"));
+    }
 }
 
 #[tokio::test]

@@ -64,7 +64,10 @@ fn every_way_to_save_a_table_gives_the_same_keys_and_values() {
         let shown = String::from_utf8_lossy(&file);
         assert_eq!(output.code, SUCCESS, "{shown:?}: {output:?}");
         assert_eq!(raw.keys(&result_key("*")).len(), 2, "{shown:?}");
-        for (key, stored) in [("boleto:007", " \n1"), ("boleto:é-2", " \n{\"a\":\"b;\"}")] {
+        for (key, stored) in [
+            ("boleto:007", " unknown\n1"),
+            ("boleto:é-2", " unknown\n{\"a\":\"b;\"}"),
+        ] {
             let found: Option<String> = raw.run(&["GET", &result_key(key)]);
             assert_eq!(found.as_deref(), Some(stored), "{shown:?}");
         }
@@ -323,4 +326,17 @@ fn a_long_line_and_many_title_rows_need_little_memory() {
     command.args(["--url", &server.url(), "record", "<id>", "--ttl=1h"]);
     let output = command.arg(path).output().unwrap();
     assert!(output.status.success(), "{output:?}");
+}
+
+#[test]
+fn real_ids_of_two_kinds_are_recorded_as_the_refusal_says() {
+    let server = RedisServer::start();
+    let record = |file| record(&server.url(), "<id>", file, &["--write"]);
+    let mixed = record("id\n41\n42\n42/1\n");
+    assert_eq!(mixed.code, USAGE_ERROR, "{mixed:?}");
+    assert!(mixed.complaints.contains("to a second file"), "{mixed:?}");
+    for file in ["id\n41\n42\n", "id\n42/1\n"] {
+        assert_eq!(record(file).code, SUCCESS, "{file}");
+    }
+    assert_eq!(server.raw().keys(&result_key("*")).len(), 3);
 }

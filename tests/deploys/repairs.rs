@@ -120,3 +120,23 @@ async fn a_mistyped_receipt_is_replaced_without_a_second_charge() {
     assert_eq!(locks.scope(pay(&bank, 42, 990)).await.unwrap().number, 1);
     assert_eq!(fake.charges_of(42).len(), 1);
 }
+
+#[tokio::test]
+async fn a_recorded_receipt_is_only_returned_for_its_own_amount() {
+    let redis = RedisServer::start_durable();
+    let locks = redis.manager();
+    let (fake, bank) = start_bank().await;
+    let folder = tests::server::Folder::new("record");
+    let file = folder.path().join("charged.csv");
+    let rows = "id;receipt\n42;{\"number\":7,\"cents\":990}\n";
+    std::fs::write(&file, rows).unwrap();
+    let record = ["record", "boleto:<id>", file.to_str().unwrap()];
+    let options = ["--ttl=forever", "--value=receipt", "--write"];
+    let output = lockctl(&redis.url(), &[record, options].concat());
+    assert_eq!(output.code, 0, "{output:?}");
+
+    assert_eq!(locks.scope(pay(&bank, 42, 990)).await.unwrap().number, 7);
+    let other = locks.scope(pay(&bank, 42, 5)).await;
+    std::assert_matches!(other, Err(PayError::OtherAmount));
+    assert!(fake.charges_of(42).is_empty());
+}

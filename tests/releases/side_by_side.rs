@@ -298,9 +298,51 @@ fn the_release_replays_what_copy_and_record_have_written() {
         }
         let mut released = Peer::released(&target);
         released.assert_replays(retry, &first);
-        // A recorded result has no fingerprint, which `assert_replays` would check.
-        let recorded = released.ask("once function recorded 100");
+        // Only a function without a fingerprint gets a recorded value.
+        let recorded = released.ask("once bare recorded 100");
         assert_eq!(recorded, json!({ "ran": false, "value": first["value"] }));
+    }
+}
+
+#[test]
+#[ignore = "needs the release, which tests/releases/run builds"]
+fn only_its_owner_gets_a_recorded_receipt_and_neither_version_pays_again() {
+    let receipt = r#"{"payer":1,"number":7,"amount":{"cents":990,"currency":"Usd"}}"#;
+    let folder = Folder::new("record");
+    let file = folder.path().join("rows.csv");
+    let answer = |value| json!({ "ran": false, "value": value });
+    for start in Storage::BOTH {
+        let storage = start();
+        let mut released = Peer::released(&storage);
+        let mut today = Peer::today(&storage);
+        for (id, option) in [("41", "--value=receipt"), ("42", "--interrupted")] {
+            std::fs::write(&file, format!("id\treceipt\n{id}\t{receipt}\n")).unwrap();
+            let record = ["record", "invoice:<id>", file.to_str().unwrap()];
+            let options = ["--ttl=forever", option, "--write"];
+            let output = lockctl(&storage.url(), &[record, options].concat());
+            assert_eq!(output.code, 0, "{output:?}");
+        }
+        let output = lockctl(
+            &storage.url(),
+            &["resolve", "invoice:42", "--done", receipt],
+        );
+        assert_eq!(output.code, 0, "{output:?}");
+
+        for id in [41, 42] {
+            for (user, cents, served) in [
+                (2, 990, json!("no result")),
+                (1, 5, json!("no result")),
+                (1, 990, json!(7)),
+            ] {
+                let retry = format!("invoice {user} {id} {cents}");
+                assert_eq!(
+                    released.ask(&retry),
+                    answer(json!("other request")),
+                    "{retry}"
+                );
+                assert_eq!(today.ask(&retry), answer(served), "{retry}");
+            }
+        }
     }
 }
 

@@ -14,7 +14,7 @@ use super::{NO_REPLY, NOT_HELD, Outcome, SUCCESS, Screen, Stop, USAGE_ERROR};
 use crate::backend::{Replaced, Replacement};
 use crate::key::is_layer_key;
 use crate::manager::LockManager;
-use crate::report::{label, one_line};
+use crate::report::{UNKNOWN_REQUEST, label, one_line};
 use crate::stored::{StoredResult, StoredValue};
 
 /// `lockctl resolve --replace`.
@@ -50,6 +50,9 @@ pub(super) async fn replace(
         return Err(refuse(why, NOT_HELD));
     };
     write_old_value(&value, screen)?;
+    if value.has_unknown_request() {
+        writeln!(screen.complaints, "lockctl: {UNKNOWN_REQUEST}")?;
+    }
     let new = value.with_json(&json);
     let replacement = Replacement {
         old,
@@ -105,7 +108,7 @@ fn report(locks: &LockManager, key: &str, replaced: &Replaced, screen: &mut Scre
     if !screen.json {
         writeln!(
             screen.out,
-            "replaced the value of {}: retries get the new one, and the result keeps its TTL",
+            "replaced the value of {}: the result keeps its TTL and its fingerprint",
             label(key)
         )?;
     }

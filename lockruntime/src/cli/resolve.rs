@@ -12,7 +12,7 @@ use crate::key::LockKey;
 use crate::manager::{LockManager, Resolution, Resolved};
 use crate::os::clock;
 use crate::report::{self, label};
-use crate::stored::LARGEST_VALUE;
+use crate::stored::{LARGEST_VALUE, StoredValue};
 
 /// How far a mark's end may be from `--expires`, which lacks the fraction of its second and
 /// includes the delay of a reply.
@@ -67,6 +67,11 @@ pub(super) async fn resolve(
     if resolved == Resolved::NotMarked {
         advice::about_pasted(key, "resolve", &options(answer, expires), screen)?;
     }
+    let is_withheld =
+        resolved == Resolved::Done && has_value && has_unknown_request(locks, &stored_key).await;
+    if is_withheld {
+        writeln!(screen.complaints, "lockctl: {}", report::UNKNOWN_REQUEST)?;
+    }
     if screen.json {
         let value = json!({
             "key": key,
@@ -90,6 +95,11 @@ pub(super) async fn resolve(
     let show = screen.advice.command("show", key, "");
     let key = label(key);
     match resolved {
+        Resolved::Done if is_withheld => writeln!(
+            screen.out,
+            "resolved {key} as done: {period}, retries don't run, and only get this value if \
+             their function has no fingerprint"
+        ),
         Resolved::Done if has_value => writeln!(
             screen.out,
             "resolved {key} as done: retries get this value {period}"
@@ -141,6 +151,14 @@ pub(super) async fn resolve(
         writeln!(screen.out, "{ROWS_FIRST}")?;
     }
     Ok(code)
+}
+
+/// Whether the key's result lacks its request. This is only for a note, so an error must not hide
+/// that the key was resolved.
+async fn has_unknown_request(locks: &LockManager, key: &LockKey) -> bool {
+    let entry = locks.read_entry(key).await.ok().flatten();
+    let result = entry.and_then(|entry| entry.to_result());
+    result.is_some_and(|result| StoredValue::of(result.text).has_unknown_request())
 }
 
 /// Resolves the key's mark. Returns `None`, and changes nothing, if it doesn't end at `expires`.

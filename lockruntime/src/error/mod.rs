@@ -177,7 +177,8 @@ pub enum LockError {
     /// The key is invalid, for example because one of its values is empty. The function didn't run.
     ///
     /// If `misused` is set, the call itself is wrong. For example, a `within` call has no open
-    /// transaction, or is nested in an unfinished `once` call with the same key.
+    /// transaction, is nested in an unfinished `once` call with the same key, or would deadlock
+    /// with a joined call of its transaction.
     #[error("invalid {} {template:?}: {reason}", if *.misused { "use of lock" } else { "lock key" })]
     #[non_exhaustive]
     InvalidKey {
@@ -222,6 +223,10 @@ pub enum LockError {
     /// value to return. [`result`](crate::LockManager::result) and
     /// [`update_result`](crate::LockManager::update_result) also return this if their type doesn't
     /// fit the stored value.
+    ///
+    /// A call with a fingerprint always gets this for a
+    /// [recorded result](crate::guide::lasting_results#serving-recorded-results), whose request is
+    /// unknown.
     ///
     /// If the function's own value in the backend is wrong or missing, correct it with
     /// `lockctl resolve KEY --done JSON --replace`, where the JSON is the `T` of a `Result<T, E>`.
@@ -620,6 +625,19 @@ impl LockError {
             mode,
             reason: reason.to_string(),
             misused: false,
+        }
+    }
+
+    /// The error of a call with a fingerprint that has found an operator's result.
+    pub(crate) fn unknown_request(key: LockKey, mode: Mode) -> Self {
+        let reason = "it was recorded without its request, so it may belong to another user or \
+                      amount. To serve its owner, read it with `LockManager::result`, and compare \
+                      it with the request, as `guide::lasting_results` shows";
+        Self::NoResult {
+            key,
+            mode,
+            reason: reason.to_owned(),
+            claimed: false,
         }
     }
 

@@ -124,9 +124,10 @@ impl LockManager {
     ///
     /// * [`Resolution::Done`] stores its value as the result, for the mark's remaining TTL. The
     ///   value must have the type that the function stores. It gets the fingerprint of the
-    ///   interrupted request, if the mark has one. If JSON can't represent it, or needs over
-    ///   256 KiB, this logs a warning and only stores the success, so retries get
-    ///   [`LockError::NoResult`].
+    ///   interrupted request. A mark of `lockctl record` doesn't know that, so its value counts as
+    ///   [recorded](crate::guide::lasting_results#serving-recorded-results). If JSON can't
+    ///   represent the value, or needs over 256 KiB, this logs a warning and only stores the
+    ///   success, so retries get [`LockError::NoResult`].
     /// * [`Resolution::NotDone`] lets the next call run the function. **Never return it just
     ///   because a lookup finds nothing**: the request may still arrive, and a lookup can lag or
     ///   leave out scheduled payments. It needs a person's decision, or a bank's guarantee, such as

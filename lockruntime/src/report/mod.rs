@@ -27,7 +27,7 @@ pub(crate) use marks::interrupted;
 #[cfg(feature = "cli")]
 pub(crate) use marks::{is_forever, start, values};
 #[cfg(feature = "cli")]
-pub(crate) use results::{ResultReport, one_line, with_raw_field};
+pub(crate) use results::{ResultReport, UNKNOWN_REQUEST, one_line, with_raw_field};
 pub(crate) use why::why;
 
 /// An error with its sources, which have the address and the advice.

@@ -11,6 +11,12 @@ use crate::key::{decode, escape_deceptive, is_deceptive};
 use crate::os::clock;
 use crate::stored::{FOREVER, StoredResult, StoredValue, is_claim};
 
+/// What an operator must know about a result that was stored without its request.
+pub(crate) const UNKNOWN_REQUEST: &str = "a recorded value doesn't say whose request it answers, so \
+    a function with a fingerprint returns the error \"Already done\" (NoResult) instead, even to \
+    the owner. To serve owners, your service must read the value and compare it with the request: \
+    see \"Serving recorded results\" in guide::lasting_results";
+
 /// A result, or a claim in its place.
 pub(crate) struct ResultReport {
     pub(crate) key: String,
@@ -61,6 +67,12 @@ impl ResultReport {
         self.stored.as_ref()?.function()
     }
 
+    pub(crate) fn has_unknown_request(&self) -> bool {
+        self.stored
+            .as_ref()
+            .is_some_and(StoredValue::has_unknown_request)
+    }
+
     fn json(&self) -> Option<&[u8]> {
         self.stored.as_ref()?.json()
     }
@@ -77,9 +89,10 @@ impl ResultReport {
         self.json().map(one_line)
     }
 
-    /// When the TTL began. Only `"forever"` tells that, because no other TTL is known.
+    /// When the attempt started. Only `"forever"` tells that, because no other TTL is known. The
+    /// TTL of a recorded result began with its recording instead.
     pub(crate) fn started(&self) -> Option<String> {
-        if !self.has_ttl || !is_forever(self.remaining) {
+        if !self.has_ttl || self.has_unknown_request() || !is_forever(self.remaining) {
             return None;
         }
         start(clock::wall_time().checked_sub(FOREVER.checked_sub(self.remaining)?))

@@ -11,6 +11,9 @@
 //!
 //! A mark's header has the same format.
 //!
+//! An operator's result has no name, and the fingerprint [`UNKNOWN_REQUEST`]. An empty one would fit
+//! every request, while this one differs from every hash, also for releases that don't know it.
+//!
 //! A *claim* stands in the place of a result, and says that the function has begun. The database
 //! writes it as `claim-` and the names of the transaction and the call. If `transaction` has to
 //! write it again, it has a header, no value, and a line of spaces. Only that line tells it from a
@@ -22,6 +25,8 @@ use std::sync::Arc;
 
 use super::function::{Function, Hashes};
 
+/// The fingerprint of a result whose request nobody knows. No hash has these letters.
+const UNKNOWN_REQUEST: &str = "unknown";
 /// The length of the line with the hashes.
 const BITS: usize = 64;
 /// The line of a function whose hashes are unknown. No result has it, so it marks a claim.
@@ -45,6 +50,17 @@ pub(super) fn write(function: Function, fingerprint: &str, json: Option<&[u8]>) 
         write_hashes(function.hashes, &mut text);
     }
     text.into()
+}
+
+/// Writes a result that is known from elsewhere, without its function and its request.
+pub(crate) fn write_for_unknown_request(json: Option<&[u8]>) -> Arc<[u8]> {
+    write(Function::default(), UNKNOWN_REQUEST, json)
+}
+
+/// The same result without its value.
+pub(super) fn without_value(text: &[u8]) -> Arc<[u8]> {
+    let header = text.split_inclusive(|byte| *byte == b'\n').next();
+    header.unwrap_or_default().into()
 }
 
 /// Writes the claim of a function that has ended its own transaction.
@@ -97,6 +113,11 @@ pub(super) fn has_header(text: &[u8]) -> bool {
 pub(super) fn has_bare_header(text: &[u8], name: &str) -> bool {
     let header = text.split(|byte| *byte == b'\n').next();
     header.and_then(|header| header.strip_suffix(b" ")) == Some(name.as_bytes())
+}
+
+/// Whether the result has the fingerprint that no request has.
+pub(super) fn has_unknown_request(text: &[u8]) -> bool {
+    Parts::of(text).fingerprint == UNKNOWN_REQUEST.as_bytes()
 }
 
 /// The parts of a result, or of a mark's header.
@@ -169,7 +190,8 @@ pub enum FingerprintMatch {
     Same,
     /// The result was stored for another request, or for another form of this one.
     Different,
-    /// The result has no fingerprint, so nothing says which request it was stored for.
+    /// The result has no fingerprint, so nothing says which request it was stored for. Its
+    /// function had none, or it was [recorded](crate::guide::lasting_results#serving-recorded-results).
     Absent,
 }
 
@@ -179,6 +201,8 @@ pub(crate) enum Mismatch {
     /// It is the result of the function with this description.
     Function(String),
     Fingerprint,
+    /// The call has a fingerprint, and nobody knows the result's request.
+    UnknownRequest,
     /// It is no result, but a claim that has committed.
     Claim,
 }
@@ -211,7 +235,12 @@ impl StoredValue {
     }
 
     pub(crate) fn has_fingerprint(&self) -> bool {
-        !Parts::of(&self.text).fingerprint.is_empty()
+        !Parts::of(&self.text).fingerprint.is_empty() && !self.has_unknown_request()
+    }
+
+    /// Whether only calls without a fingerprint get this result.
+    pub(crate) fn has_unknown_request(&self) -> bool {
+        has_unknown_request(&self.text)
     }
 
     pub(crate) fn compare_fingerprint(&self, hash: &str) -> FingerprintMatch {
@@ -247,6 +276,9 @@ impl StoredValue {
             return Err(Mismatch::Function(other));
         }
         if differ(stored.fingerprint, fingerprint) {
+            if has_unknown_request(&text) {
+                return Err(Mismatch::UnknownRequest);
+            }
             return Err(Mismatch::Fingerprint);
         }
         if is_claim(&text) {

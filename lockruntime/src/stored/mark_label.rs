@@ -131,17 +131,14 @@ impl OnceCall {
     }
 
     /// The result that settles the mark that this call has found. It belongs to that mark's
-    /// request, or without a header to every request.
+    /// request, which is unknown if the mark has no header.
     pub(crate) fn text_for_mark(&self, json: Option<Vec<u8>>) -> Arc<[u8]> {
-        let Some(header) = self.found_header() else {
-            return self.text(json);
-        };
-        match json {
-            _ if !format::has_header(&header) => self.text(json),
-            Some(json) if json.len() <= self.options.largest_value => {
-                StoredValue::of(header).with_json(&json)
-            }
-            Some(_) | None => header,
+        let json = json.filter(|json| json.len() <= self.options.largest_value);
+        let header = self.found_header().filter(|it| format::has_header(it));
+        match (header, json) {
+            (Some(header), Some(json)) => StoredValue::of(header).with_json(&json),
+            (Some(header), None) => header,
+            (None, json) => format::write_for_unknown_request(json.as_deref()),
         }
     }
 }

@@ -21,7 +21,7 @@ use effects::Effects;
 pub use format::FingerprintMatch;
 pub(crate) use format::{Mismatch, StoredValue, is_claim};
 #[cfg(feature = "cli")]
-pub(crate) use format::{are_same_request, are_same_result};
+pub(crate) use format::{are_same_request, are_same_result, write_for_unknown_request};
 pub(crate) use function::Function;
 use leaves_mark::{Failure, Progress, Reason};
 pub(crate) use lossless::{keeps_all, restore_layout};
@@ -266,7 +266,12 @@ impl OnceCall {
 
     /// The same as [`result`](Self::result), for a storage that doesn't take the value.
     pub(crate) fn result_without_value(&self, now: Moment) -> StoredResult {
-        self.kept(self.text(None), now)
+        // A copy has another header than this call would write, and must keep its fingerprint.
+        let text = match self.result.get() {
+            Some(Some(text)) => format::without_value(text),
+            Some(None) | None => self.text(None),
+        };
+        self.kept(text, now)
     }
 
     /// This result, for the rest of its time.
@@ -292,8 +297,12 @@ impl OnceCall {
         let is_of_job = format::has_bare_header(result, Function::JOB.name);
         match self.options.kind {
             CallKind::Function | CallKind::Middleware => is_of_job,
-            // A stored period can also have neither a name nor a fingerprint.
-            CallKind::Period => !is_of_job && !format::has_bare_header(result, ""),
+            // A stored period can also have neither a name nor a fingerprint, or be an operator's.
+            CallKind::Period => {
+                !is_of_job
+                    && !format::has_bare_header(result, "")
+                    && !format::has_unknown_request(result)
+            }
             CallKind::Operator => false,
         }
     }
@@ -339,6 +348,35 @@ mod tests {
                 assert_eq!(value.json(), Some(&b"[\"a\\n\"]"[..]));
             }
         }
+    }
+
+    #[test]
+    fn a_result_that_loses_its_value_keeps_its_header() {
+        let recorded = format::write_for_unknown_request(Some(b"1"));
+        for (text, mismatch) in [
+            (recorded, Mismatch::UnknownRequest),
+            (stored("100", b"1"), Mismatch::Fingerprint),
+        ] {
+            let operator = call_of("");
+            let copy = StoredResult::new(&text, FOREVER);
+            operator.succeed_elsewhere(Some(copy), Moment::ZERO);
+            let bare = operator.result_without_value(Moment::ZERO).text;
+            assert_eq!(call("").value_of(Arc::clone(&bare)).unwrap().json(), None);
+            assert_eq!(call("200").value_of(bare).unwrap_err(), mismatch);
+        }
+    }
+
+    #[test]
+    fn a_job_takes_a_recorded_result_for_its_period() {
+        let period = OnceCall::new(OnceOptions {
+            function: Function::JOB,
+            kind: CallKind::Period,
+            ..OnceOptions::new(FOREVER)
+        });
+        let recorded = format::write_for_unknown_request(Some(b"null"));
+        assert!(!period.is_job_mixed_up(&recorded));
+        assert!(period.value_of(recorded).is_ok());
+        assert!(period.is_job_mixed_up(&stored("100", b"null")));
     }
 
     #[test]

@@ -2,8 +2,10 @@
 
 mod bank;
 mod code;
+mod recorded;
 mod refunds;
 
+use std::assert_matches;
 use std::sync::atomic::Ordering::SeqCst;
 
 use lockruntime::{LockError, OnInterrupted, distributed_lock};
@@ -12,9 +14,11 @@ use serde_json::{Value, json};
 use tests::page::Page;
 use tests::{RedisServer, timing};
 
+use crate::recording::record;
 use crate::{DAY, on_redis_and_postgres};
 use bank::{Bank, PayError, User};
 use code::{Currency, Money, charge, pay};
+use recorded::pay_or_restore;
 use refunds::{Payment, erase_email, pay_round, refund};
 
 const USD: Money = Money {
@@ -68,6 +72,7 @@ fn assert_refused<T: std::fmt::Debug>(outcome: Result<T, PayError>) {
 fn the_code_of_lasting_results_is_tested() {
     Page::read("lockruntime/src/docs/guide/lasting_results.md")
         .file("tests/pages/lasting_results/code.rs")
+        .file("tests/pages/lasting_results/recorded.rs")
         .file("tests/pages/lasting_results/refunds.rs")
         .assert_same();
 }
@@ -165,6 +170,43 @@ async fn the_repair_serves_no_result_that_lacks_a_fingerprint_or_has_another_fun
             Err(PayError::Lock(LockError::NoResult { .. }))
         ));
     }
+}
+
+#[tokio::test]
+async fn a_recorded_receipt_only_goes_to_its_owner_for_its_own_amount() {
+    on_redis_and_postgres(async |url, locks| {
+        let bank = &Bank::default();
+        let anna = &user(1);
+        let file = "id\treceipt\n".to_owned()
+            + &format!(
+                "1\t{}\n",
+                json!({ "payer": 1, "number": 7, "amount": USD, "email": anna.email })
+            )
+            + &format!("2\t{}\n", json!({ "number": 8, "amount": USD }));
+        let output = record(url, "invoice:<id>", file, &["--value=receipt", "--write"]);
+        assert_eq!(output.code, 0, "{output:?}");
+        let pay = async |payer, id, amount, coupon| {
+            let payer = user(payer);
+            let retry = pay_or_restore(locks, bank, &payer, id, amount, coupon);
+            locks.scope(retry).await
+        };
+        for email in [Some(anna.email.clone()), None] {
+            let receipt = pay(1, 1, USD, None).await.unwrap();
+            assert_eq!((receipt.number, receipt.email), (7, email));
+            for refused in [
+                pay(2, 1, USD, None).await,
+                pay(1, 1, EUR, None).await,
+                pay(1, 1, Money { cents: 5, ..USD }, None).await,
+                pay(1, 1, USD, Some("XMAS")).await,
+                pay(1, 2, USD, None).await,
+            ] {
+                assert_matches!(refused, Err(PayError::Lock(LockError::NoResult { .. })));
+            }
+            assert!(erase_email(locks, 1).await.unwrap());
+        }
+        assert!(bank.bookings().is_empty());
+    })
+    .await;
 }
 
 #[tokio::test]

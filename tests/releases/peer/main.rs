@@ -4,6 +4,7 @@
 //! releasing its locks, like a process that crashes.
 
 mod http;
+mod invoices;
 mod lasting;
 mod locks;
 mod marks;
@@ -38,6 +39,7 @@ async fn main() {
             ["http", framework, path, key, content] => {
                 http::post(&manager, framework, path, key, content).await
             }
+            ["invoice", user, id, cents] => invoices::pay(&manager, user, id, cents).await,
             ["begin", api, id] => attempts.begin(api, id).await,
             ["drop", id] => attempts.interrupt(id).await,
             ["retry", api, id, on_interrupted] => attempts.retry(api, id, on_interrupted).await,

@@ -38,8 +38,9 @@ The results are printed as they are read, in no order, so memory doesn't grow wi
 can paste each key into `show`, `resolve` and `forget`. The pattern matches a key with or without
 its escapes. Marks aren't results, so list those with `ls --interrupted`.
 
-STARTED is only known for once = \"forever\". It is when the attempt got its lock, or when the result
-was recorded, and is computed from the remaining TTL and this machine's clock.
+STARTED is only known for once = \"forever\". It is when the attempt got its lock, and is computed
+from the remaining TTL and this machine's clock. A result of `record` has none, unless a release
+before 0.4 has recorded it, in which case it is the time of that command.
 
 With --database, this also lists the results and claims of `within` and `transaction`. A key that has
 a result in both places, as with copy_results, is listed and counted twice.

@@ -156,7 +156,8 @@ Follow these steps in order, or the next call may pay a second time:
      that never expires.
 
 The result belongs to the mark's request, so a retry with another fingerprint gets OtherRequest. A
-mark of `record`, or of a release before 0.3, has no fingerprint, so any request gets its result.
+mark of `record`, or of a release before 0.3, doesn't know its request, so a function with a
+fingerprint gets NoResult for its result, as after `record --value`.
 
 The JSON must have the type that the function stores, which is the T of its Result<T, E>: null for
 (), [201, value] for a status with a value, and a whole response behind `impl IntoResponse`. lockctl

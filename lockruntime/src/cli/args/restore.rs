@@ -87,7 +87,7 @@ Where a file could mean two things, this stops, and names the line and the cause
   - a row above the header that is as full as the table's, or a second header that differs, as
     after sorting or joining files. Delete a title above a single column
   - a missing id (empty, NULL, \\N, NaN, None, #N/A, #N/D), or text such as Total in a column that
-    is mostly numbers. Record real ids of both kinds from separate files
+    is mostly numbers. Record real ids of both kinds, such as 42 and 42/1, from separate files
   - an id that a spreadsheet has changed: 2.37909E+46, 42.0, '007, or long ids that all have only
     zeros after their 15th digit
   - an id with a control character, or with spaces that may belong to it. Unquoted spaces are
@@ -106,7 +106,9 @@ What it can't do:
   - `within` and `transaction` keep their results in your database. Never record their keys, because
     that protects nothing with `within`, and hides the true results of `transaction`.
   - The Idempotency-Key layer hashes its keys, so only `copy` brings its responses back.
-  - It stores no fingerprint, so a different request with the same key gets the result too.
+  - It doesn't know a row's request, so a function with a fingerprint gets \"Already done\" instead
+    of the value. Your service can read the value, and check its owner and amount itself: see
+    \"Serving recorded results\" in guide::lasting_results.
   - It shortens keys of over 512 bytes. If your service has its own key_limit, its long keys differ.
 
 Examples, for functions with once = \"forever\". With a shorter --ttl than the function's, retries pay
@@ -139,7 +141,7 @@ pub(in crate::cli) struct RecordArguments {
     /// For how long from now retries are stopped, such as 24h or forever. Use the TTL of `once`
     #[arg(long, value_parser = parse_ttl)]
     pub(in crate::cli) ttl: Duration,
-    /// The column with the JSON that retries get
+    /// The column with each result's JSON
     #[arg(long, value_name = "COLUMN")]
     pub(in crate::cli) value: Option<String>,
     /// Store marks instead of results, for attempts whose outcome nobody knows yet

@@ -40,7 +40,8 @@ impl Column {
         {
             let why = format!(
                 "the column {name} has {id} among numbers. Correct it or, if it is a real id, \
-                 record the ids that aren't numbers from a file of their own. {KEEP_PAYMENTS}"
+                 split the file: move the rows whose ids aren't numbers to a second file with the \
+                 same header, and run this command for each file. {KEEP_PAYMENTS}"
             );
             return Some((*offset, why));
         }

@@ -22,7 +22,7 @@ use crate::key::LockKey;
 use crate::manager::LockManager;
 use crate::os::clock;
 use crate::report;
-use crate::stored::{MarkLabel, OnceCall, OnceOptions};
+use crate::stored::{MarkLabel, write_for_unknown_request};
 use column::Column;
 use table::Table;
 use template::Template;
@@ -64,14 +64,13 @@ pub(super) async fn record(
     let to = Identity::read(target, "the target").await?;
     let mut restore = Restore::start(target, describe(&name, &rows, arguments, &to), screen)?;
 
-    // A file lacks the arguments' types, so this result fits any function and any fingerprint.
-    let nameless = OnceCall::new(OnceOptions::new(arguments.ttl));
+    // A file lacks the arguments' types, so it can't give a result its request's fingerprint.
     let entries = rows.distinct.into_iter().map(|row| Entry {
         key: row.key.to_string(),
         content: if arguments.interrupted {
             Content::Mark
         } else {
-            Content::Result(nameless.text(row.json))
+            Content::Result(write_for_unknown_request(row.json.as_deref()))
         },
         label: MarkLabel::default(),
         is_running: false,
@@ -160,7 +159,11 @@ fn describe<'a>(
     let (stores, effect) = if arguments.interrupted {
         ("marks", "marks, which you then resolve")
     } else if arguments.value.is_some() {
-        ("values", "results: retries get their row's value")
+        (
+            "values",
+            "results of unknown requests: retries don't run, and only get their row's value if \
+             their function has no fingerprint",
+        )
     } else {
         (
             "successes",
@@ -182,6 +185,10 @@ fn describe<'a>(
             ", rows skipped as a title above line {}: {}",
             rows.header_line, rows.title_rows
         );
+    }
+    let mut warnings = Vec::from_iter(rows.warning.clone());
+    if arguments.value.is_some() {
+        warnings.push(report::UNKNOWN_REQUEST.to_owned());
     }
     Plan {
         origin: Origin::File,
@@ -208,6 +215,6 @@ fn describe<'a>(
             "ttlMs": clock::millis_up(arguments.ttl),
             "neverExpires": report::is_forever(arguments.ttl),
         }),
-        warnings: Vec::from_iter(rows.warning.clone()),
+        warnings,
     }
 }

@@ -147,6 +147,10 @@ fn describe(result: &ResultReport) -> &'static str {
         "in the database"
     } else if result.is_in_database {
         "in the database, without a value"
+    } else if result.has_unknown_request() && result.has_value() {
+        "recorded"
+    } else if result.has_unknown_request() {
+        "recorded, without a value"
     } else if result.has_value() {
         ""
     } else {

@@ -132,6 +132,16 @@ pub(super) fn write_summary(
                 "\nThe function has succeeded, but no value is stored. Calls with `once` don't \
                  run, and get `NoResult` {left}."
             )?;
+        } else if state
+            .details
+            .as_ref()
+            .is_some_and(ResultReport::has_unknown_request)
+        {
+            writeln!(
+                screen.out,
+                "\nThe work is recorded as done. Calls with `once` don't run {left}.\nNote: {}.",
+                report::UNKNOWN_REQUEST
+            )?;
         } else {
             writeln!(
                 screen.out,
