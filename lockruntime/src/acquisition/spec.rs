@@ -219,6 +219,7 @@ impl CallSpec {
                     claimed: false,
                 }
             }
+            Some(Err(Mismatch::UnknownRequest)) => LockError::unknown_request(key, mode),
             Some(Err(Mismatch::Claim)) => {
                 let reason =
                     "an earlier call committed without a result, so its outcome is unknown"
