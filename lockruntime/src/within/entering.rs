@@ -2,7 +2,7 @@
 
 use std::future::pending;
 use std::pin::pin;
-use std::sync::{Arc, Once};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::{Either, select};
@@ -27,6 +27,9 @@ const NO_TRANSACTION: &str = "`within` got a connection with no open transaction
 const HAS_BEGUN: &str = "an enclosing or cancelled `once` call has already claimed this key in \
                          this transaction; give a nested call its own key, or roll back after a \
                          cancellation";
+const WOULD_DEADLOCK: &str = "joined calls in one transaction each need the other's key, so \
+                              waiting would deadlock; roll back, and lock both keys in the outer \
+                              call, or await the calls one by one";
 
 /// A call that keeps its turn for this long, while another waits, causes a warning.
 const LONG_TURN: Duration = Duration::from_secs(5);
@@ -59,7 +62,11 @@ impl WithinCall {
     ///
     /// # Errors
     ///
-    /// If `wait` is over first.
+    /// If `wait` is over first, or the call that has the turn is waiting for this one's caller.
+    ///
+    /// # Panics
+    ///
+    /// In the second case, if the function can't return an error.
     pub async fn wait_for_turn(&mut self) -> Result<(), LockError> {
         let Some(turn) = self.awaited_turn.take() else {
             return Ok(());
@@ -69,7 +76,11 @@ impl WithinCall {
             Either::Right(_) => None,
         };
         let start = start.ok_or_else(|| self.refuse(self.busy()))?;
-        self.warn_if_out_of_turn(start);
+        if start == Start::WouldDeadlock {
+            let error = self.refuse(self.first().misused(WOULD_DEADLOCK));
+            // The caller would go on, and commit its half of the work.
+            return Err(self.return_or_panic(error));
+        }
         if self.first().once.is_none() {
             self.start();
         }
@@ -249,9 +260,8 @@ impl WithinCall {
         let keys = self.specs.iter().map(key_of).collect();
         let (turn, admission) = Turn::request(chain, keys, has_once);
         self.turn = Some(turn);
-        match admission {
-            Admission::Now(start) => self.warn_if_out_of_turn(start),
-            Admission::Later(turn) => self.awaited_turn = Some(turn),
+        if let Admission::Later(turn) = admission {
+            self.awaited_turn = Some(turn);
         }
         Ok(())
     }
@@ -292,20 +302,6 @@ impl WithinCall {
                 ));
             }
             return;
-        }
-    }
-
-    fn warn_if_out_of_turn(&self, start: Start) {
-        static WARNED: Once = Once::new();
-        if start == Start::OutOfTurn {
-            WARNED.call_once(|| {
-                telemetry::advise(&format!(
-                    "a call with `within` is running without exclusive access to `{}`, so an \
-                     update can be lost: concurrent calls in one transaction each need the \
-                     other's key, and waiting would deadlock. Lock both keys in the outer call",
-                    self.first().key.shown()
-                ));
-            });
         }
     }
 

@@ -1,6 +1,8 @@
 //! Calls that run at once in one transaction, which is shared by `&` or through a mutex.
 
+use std::assert_matches;
 use std::future::pending;
+use std::panic::AssertUnwindSafe;
 
 use deadpool_postgres::tokio_postgres::Transaction;
 use futures_util::FutureExt;
@@ -90,26 +92,62 @@ async fn joined_duplicates_get_the_result_also_beside_a_call_without_once() {
 }
 
 #[tokio::test]
-async fn a_call_whose_turn_would_deadlock_goes_in_and_the_first_warns() {
-    logs::listen();
-    let balance = balance_after(async |tx, key| {
+async fn a_call_whose_turn_would_deadlock_is_refused_and_leaves_no_claim() {
+    for has_once in [false, true] {
+        let balance = balance_after(async |tx, key| {
+            let (other, both_hold) = (format!("{key}-other"), Barrier::new(2));
+            let call = async |key| match has_once {
+                true => once(tx, key, add(tx)).await,
+                false => queued(tx, key, add(tx)).await,
+            };
+            let cross = async |outer, inner| {
+                let work = async {
+                    both_hold.wait().await;
+                    call(inner).await
+                };
+                let outcome = queued(tx, outer, work.boxed()).await;
+                outcome.err().map(|error| (inner, error))
+            };
+            let (first, second) = tokio::join!(cross(key, &*other), cross(&other, key));
+            let (refused, error) = first.xor(second).expect("exactly one is refused");
+            assert_matches!(
+                error.downcast_ref(),
+                Some(LockError::InvalidKey { misused: true, .. })
+            );
+            assert!(error.to_string().contains("lock both keys"), "{error}");
+            assert_eq!(balance(tx).await, 1);
+            call(refused).await.unwrap();
+        });
+        assert_eq!(balance.await, 2);
+    }
+}
+
+#[tokio::test]
+async fn a_call_whose_turn_would_deadlock_panics_if_it_cannot_return_that() {
+    #[distributed_lock(key = "<key>", mode = "skip", within = tx)]
+    async fn skipping(tx: &Transaction<'_>, key: &str) {}
+
+    balance_after(async |tx, key| {
         let (other, both_hold) = (format!("{key}-other"), Barrier::new(2));
         let cross = async |outer, inner| {
             let work = async {
                 both_hold.wait().await;
-                queued(tx, inner, add(tx)).await
+                skipping(tx, inner).await;
+                Ok(())
             };
-            queued(tx, outer, work.boxed()).await.unwrap();
+            let call = AssertUnwindSafe(queued(tx, outer, work.boxed()));
+            call.catch_unwind().await.err()
         };
-        for _ in 0..2 {
-            tokio::join!(cross(key, &*other), cross(&other, key));
-        }
-    });
-    assert_eq!(balance.await, 4);
-    assert_eq!(
-        logs::warnings_about(&["without exclusive access", "both keys"]).len(),
-        1
-    );
+        let (first, second) = tokio::join!(cross(key, &*other), cross(&other, key));
+        let panic = first.xor(second).expect("exactly one panics");
+        assert!(
+            panic
+                .downcast_ref::<String>()
+                .unwrap()
+                .contains("lock both keys")
+        );
+    })
+    .await;
 }
 
 #[tokio::test]

@@ -10,8 +10,8 @@
 //!
 //! 1. A call gets all of its keys at once, and holds none while it waits.
 //! 2. A nested call never waits for its callers.
-//! 3. A call never waits for a holder that waits for one of the call's callers. It runs *out of
-//!    turn* instead, so turns can't deadlock. Only joining a queue can close such a cycle, because
+//! 3. A call never waits for a holder that waits for one of the call's callers. It is refused
+//!    instead, so turns can't deadlock. Only joining a queue can close such a cycle, because
 //!    a call that inherits a queue hasn't made any calls yet.
 //! 4. Of the waiters that can run, the one that arrived first starts first.
 //!
@@ -45,7 +45,7 @@ type Key = (TxName, Arc<str>);
 struct Turns {
     last_arrival: Arrival,
     calls: BTreeMap<OwnerToken, Call>,
-    /// A key only has several holds because of invariants 2 and 3.
+    /// A key only has several holds because of invariant 2.
     holds: BTreeMap<Key, Vec<Hold>>,
     /// For a running call, the waiting calls that are nested in it at any depth.
     waiting_inside: BTreeMap<OwnerToken, BTreeSet<OwnerToken>>,
@@ -68,16 +68,17 @@ struct Hold {
     queue: Queue,
 }
 
-/// How a call has come to run.
+/// How a call's wait ends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Start {
     InTurn,
-    /// Beside another holder of its key (invariant 3).
-    OutOfTurn,
+    /// The call holds no key, and must not run (invariant 3).
+    WouldDeadlock,
 }
 
 pub(super) enum Admission {
-    Now(Start),
+    Now,
+    /// A refusal comes this way too, so that its call takes its claim back like any waiter.
     Later(oneshot::Receiver<Start>),
 }
 
@@ -135,15 +136,15 @@ impl Turns {
         false
     }
 
-    /// Gives a call its keys, or else returns a key that it must wait for, and its holder.
+    /// Gives a call its keys or refuses it, or else returns a key that it must wait for, and its holder.
     fn try_start(&mut self, owner: OwnerToken) -> Result<Start, (Key, OwnerToken)> {
         let call = self.calls.get(&owner).expect("dropped calls are skipped");
-        let mut start = Start::InTurn;
-        for (key, holder) in self.rivals(call) {
-            if !self.would_deadlock(call, holder) {
-                return Err((key.clone(), holder));
-            }
-            start = Start::OutOfTurn;
+        let closes_cycle = |(_, holder)| self.would_deadlock(call, holder);
+        if self.rivals(call).any(closes_cycle) {
+            return Ok(Start::WouldDeadlock);
+        }
+        if let Some((key, holder)) = self.rivals(call).next() {
+            return Err((key.clone(), holder));
         }
         for key in &call.keys {
             self.holds.entry(key.clone()).or_default().push(Hold {
@@ -151,7 +152,7 @@ impl Turns {
                 queue: Queue::default(),
             });
         }
-        Ok(start)
+        Ok(Start::InTurn)
     }
 
     fn begin_wait(&mut self, owner: OwnerToken) -> oneshot::Receiver<Start> {
@@ -292,7 +293,12 @@ impl Turn {
         turns.last_arrival += 1;
         let arrival = turns.last_arrival;
         let admission = match turns.try_start(owner) {
-            Ok(start) => Admission::Now(start),
+            Ok(Start::InTurn) => Admission::Now,
+            Ok(refusal @ Start::WouldDeadlock) => {
+                let (wake, woken) = oneshot::channel();
+                wake.send(refusal).expect("the receiver is alive");
+                Admission::Later(woken)
+            }
             Err((key, holder)) => {
                 let queue = turns.queue_of(&key, holder);
                 queue.insert(Group::new((caller, [key].into()), arrival, owner));

@@ -19,6 +19,7 @@ struct Simulated {
     turn: Turn,
     keys: Vec<Key>,
     admission: Admission,
+    is_refused: bool,
 }
 
 impl Simulated {
@@ -33,24 +34,24 @@ impl Simulated {
             turn,
             keys,
             admission,
+            is_refused: false,
         }
     }
 
     /// Returns whether the call runs.
     fn poll(&mut self) -> bool {
-        if let Admission::Later(woken) = &mut self.admission
-            && let Ok(start) = woken.try_recv()
-        {
-            self.admission = Admission::Now(start);
+        if let Admission::Later(woken) = &mut self.admission {
+            match woken.try_recv() {
+                Ok(Start::InTurn) => self.admission = Admission::Now,
+                Ok(Start::WouldDeadlock) => self.is_refused = true,
+                Err(_) => {}
+            }
         }
-        self.start().is_some()
+        self.runs()
     }
 
-    fn start(&self) -> Option<Start> {
-        match self.admission {
-            Admission::Now(start) => Some(start),
-            Admission::Later(_) => None,
-        }
+    fn runs(&self) -> bool {
+        matches!(self.admission, Admission::Now)
     }
 
     fn is_in(&self, caller: &Self) -> bool {
@@ -63,16 +64,12 @@ impl Simulated {
 }
 
 fn assert_invariants(calls: &[Simulated]) {
-    let running = || calls.iter().filter(|it| it.start().is_some());
-    let in_turn = || running().filter(|it| it.start() == Some(Start::InTurn));
-    for call in in_turn() {
-        assert!(!in_turn().any(|it| call.competes_with(it) && it.competes_with(call)));
-    }
+    let running = || calls.iter().filter(|it| it.runs());
     for call in calls {
-        match call.start() {
-            None => assert!(running().any(|it| call.competes_with(it))),
-            Some(Start::OutOfTurn) => assert!(call.turn.chain.len() > 1),
-            Some(Start::InTurn) => {}
+        if call.runs() {
+            assert!(!running().any(|it| call.competes_with(it) && it.competes_with(call)));
+        } else {
+            assert!(running().any(|it| call.competes_with(it)));
         }
     }
 }
@@ -83,7 +80,7 @@ fn calls_exclude_each_other_never_deadlock_and_leave_nothing_behind() {
     let transaction = TxName::new(b"turns".to_vec());
     let process = ProcessId::random();
     let mut below = seeded_random();
-    let mut has_run_out_of_turn = false;
+    let mut has_refused = false;
     for _ in 0..300 {
         let mut calls: Vec<Simulated> = Vec::new();
         let mut arrivals = 30;
@@ -91,7 +88,7 @@ fn calls_exclude_each_other_never_deadlock_and_leave_nothing_behind() {
             let chosen = calls.get(below(calls.len() + 1));
             if arrivals > 0 && (calls.is_empty() || below(3) > 0) {
                 arrivals -= 1;
-                let caller = chosen.filter(|it| it.start().is_some());
+                let caller = chosen.filter(|it| it.runs());
                 let callers = caller.iter().flat_map(|it| it.turn.chain.iter().copied());
                 let chain = callers.chain([OwnerToken::new(process)]).collect();
                 let names: BTreeSet<_> = (0..=below(2)).map(|_| below(4).to_string()).collect();
@@ -104,10 +101,11 @@ fn calls_exclude_each_other_never_deadlock_and_leave_nothing_behind() {
                     turn,
                     keys,
                     admission,
+                    is_refused: false,
                 });
             } else {
                 let can_finish = |call: &&Simulated| {
-                    call.start().is_some() && calls.iter().filter(|it| it.is_in(call)).count() == 1
+                    call.runs() && calls.iter().filter(|it| it.is_in(call)).count() == 1
                 };
                 let finished = calls.iter().find(can_finish).expect("no deadlock");
                 let dropped = chosen.filter(|_| below(5) == 0);
@@ -116,12 +114,14 @@ fn calls_exclude_each_other_never_deadlock_and_leave_nothing_behind() {
             }
             for call in &mut calls {
                 call.poll();
-                has_run_out_of_turn |= call.start() == Some(Start::OutOfTurn);
+                assert!(!call.is_refused || call.turn.chain.len() > 1);
+                has_refused |= call.is_refused;
             }
+            calls.retain(|it| !it.is_refused);
             assert_invariants(&calls);
         }
     }
-    assert!(has_run_out_of_turn);
+    assert!(has_refused);
     let turns = lock(&TURNS);
     assert!(turns.calls.is_empty() && turns.holds.is_empty() && turns.waiting_inside.is_empty());
 }
@@ -150,9 +150,9 @@ fn a_handoff_starts_the_same_calls_as_a_scan_in_the_order_of_arrival() {
                 continue;
             }
             calls.remove(below(calls.len()));
-            let running = calls.iter().filter(|it| it.start().is_some());
+            let running = calls.iter().filter(|it| it.runs());
             let mut held: Vec<Key> = running.flat_map(|it| it.keys.clone()).collect();
-            for waiter in calls.iter_mut().filter(|it| it.start().is_none()) {
+            for waiter in calls.iter_mut().filter(|it| !it.runs()) {
                 let can_run = !waiter.keys.iter().any(|key| held.contains(key));
                 assert_eq!(waiter.poll(), can_run);
                 if can_run {
