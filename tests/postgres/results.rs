@@ -1,10 +1,15 @@
 //! Reading, changing and listing the results that are in the database.
 
+use std::assert_matches;
+use std::sync::mpsc;
+
 use futures_util::future::join_all;
 use lockruntime::transaction::AsDatabase;
-use lockruntime::{LockError, ResultLookup};
+use lockruntime::{LockError, OnInterrupted, ResultLookup};
 use serde_json::{Value, json};
+use tests::fault::Proxy;
 use tests::lockctl::lockctl;
+use tests::{RedisServer, timing};
 use tests_postgres::{ROLE, Tx};
 
 use crate::bank::{Bank, DAY, SERVERS, pay};
@@ -52,6 +57,114 @@ async fn an_update_changes_the_backends_copy_too_and_fails_while_a_holder_could_
     bank.locks.forget_result(&bank.key).await.unwrap();
     let _guard = bank.guard().await;
     assert!(erase().await.unwrap_err().is_busy());
+}
+
+on_each_driver! {
+    async fn an_update_is_busy_while_a_keys_first_transaction_stays_open(bank: Bank) {
+        let guard = bank.guard().await;
+        let open = bank.open(&guard, ROLE).await;
+        let locks = bank.without_storage();
+        let update = || locks.update_result_in(&bank.db, &bank.key, |_: &mut i64| ());
+        assert_matches!(update().await, Err(LockError::Busy { .. }));
+        open.end().await.unwrap();
+        assert_matches!(update().await, Ok(ResultLookup::Missing));
+    }
+}
+
+#[tokio::test]
+async fn an_update_waits_for_the_commit_of_a_keys_first_result() {
+    let bank = Bank::new();
+    let locks = bank.without_storage();
+    let db = bank.pool_of(ROLE);
+    let (is_running, runs) = tokio::sync::oneshot::channel();
+    let has_looked = format!(
+        "EXISTS (SELECT FROM pg_stat_activity WHERE pid <> pg_backend_pid() AND application_name = '{}')",
+        bank.key
+    );
+    let once = bank.locks.lock(&bank.key).once(DAY);
+    let payment = once.transaction(&db, async |_| {
+        is_running.send(()).unwrap();
+        bank.until(&has_looked).await;
+        timing::pass(timing::millis(100)).await;
+        Ok::<_, ()>(7)
+    });
+    let update = async {
+        runs.await.unwrap();
+        let db = bank.pool(
+            &format!("{}?application_name={}", bank.url(ROLE), bank.key),
+            1,
+        );
+        locks
+            .update_result_in(&db, &bank.key, |number: &mut i64| *number = 0)
+            .await
+    };
+    let (paid, updated) = tokio::join!(payment, update);
+    assert_eq!(paid.unwrap().unwrap().value, 7);
+    assert_eq!(value_of(updated), 0);
+    assert_eq!(value_of(locks.result_in(&bank.db, &bank.key).await), 0);
+}
+
+#[tokio::test]
+async fn a_payment_between_the_reads_of_the_database_and_the_backend_is_read_and_updated() {
+    let (bank, redis) = (Bank::new(), RedisServer::start());
+    let proxy = Proxy::before(&redis.address());
+    let payer = redis.manager();
+    let reader = tests::server::manager_builder(&redis.url_at(&proxy.address()));
+    let reader = reader.build().unwrap();
+    let db = bank.pool_of(ROLE);
+    for (number, (copies, updates)) in [(false, false), (false, true), (true, true)]
+        .into_iter()
+        .enumerate()
+    {
+        let key = format!("{}-{number}", bank.key);
+        let (has_asked, asks) = tokio::sync::oneshot::channel();
+        let (has_paid, paid) = mpsc::channel();
+        let (mut has_asked, own_key) = (Some(has_asked), key.clone());
+        let _holds_first_read = proxy.swallow_requests(move |request| {
+            let is_read = request.arguments().concat().contains(&own_key);
+            if let Some(has_asked) = has_asked.take_if(|_| is_read) {
+                has_asked.send(()).unwrap();
+                paid.recv().unwrap()
+            }
+            false
+        });
+        let payment = async {
+            timing::soon("the backend is asked", asks).await.unwrap();
+            let db = db.database().copy_results(copies);
+            let receipt = pay(&payer, &db, &key).await.unwrap();
+            has_paid.send(()).unwrap();
+            receipt
+        };
+        let lookup = async {
+            if updates {
+                let erase = |number: &mut i64| *number = 0;
+                reader.update_result_in(&bank.db, &key, erase).await
+            } else {
+                reader.result_in(&bank.db, &key).await
+            }
+        };
+        let (receipt, lookup) = tokio::join!(payment, lookup);
+        let expected = if updates { 0 } else { receipt };
+        assert_eq!(value_of(lookup), expected);
+        assert_eq!(value_of(payer.result_in(&bank.db, &key).await), expected);
+    }
+}
+
+#[tokio::test]
+async fn an_update_is_busy_while_an_outer_function_can_still_store_the_committed_value() {
+    let bank = Bank::new();
+    let once = bank.locks.lock(&bank.key).once(DAY);
+    let outer = once.on_interrupted(OnInterrupted::Run).run(async {
+        let receipt = pay(&bank.forgetful(), &bank.db, &bank.key).await.unwrap();
+        let erase = |number: &mut i64| *number = 0;
+        let updated = bank
+            .locks
+            .update_result_in(&bank.db, &bank.key, erase)
+            .await;
+        assert_matches!(updated, Err(LockError::Busy { .. }));
+        Ok::<_, ()>(receipt)
+    });
+    outer.await.unwrap().unwrap();
 }
 
 #[tokio::test]

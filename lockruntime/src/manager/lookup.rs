@@ -195,10 +195,18 @@ impl LockManager {
         key: impl ResolveKey,
     ) -> Result<ResultLookup<T>, LockError> {
         let key = key.target(self)?.key;
-        match self.committed(pool.database(), key.clone(), false).await? {
+        let read_database = || self.committed(pool.database(), key.clone(), false);
+        if let Some(result) = read_database().await? {
+            return ResultLookup::parse(&key, result);
+        }
+        if !self.stores_results() {
+            return Ok(ResultLookup::Missing);
+        }
+        let in_backend = self.look_up(&key).await?;
+        // A transaction may have committed since the first read, and then removed its mark.
+        match read_database().await? {
             Some(result) => ResultLookup::parse(&key, result),
-            None if self.stores_results() => self.look_up(&key).await,
-            None => Ok(ResultLookup::Missing),
+            None => Ok(in_backend),
         }
     }
 

@@ -7,6 +7,8 @@
 //! The futures can be dropped at any point, because the swap is the only write.
 
 use std::sync::Arc;
+#[cfg(feature = "transaction")]
+use std::time::Duration;
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -18,9 +20,17 @@ use crate::call::once::{read_without_lending, write_if_readable};
 use crate::error::LockError;
 use crate::key::{LockKey, is_layer_key};
 use crate::options::Mode;
+#[cfg(feature = "transaction")]
+use crate::os::{backoff::Backoff, clock};
 use crate::stored::{LARGEST_VALUE, StoredValue, keeps_all, restore_layout};
 #[cfg(feature = "transaction")]
-use crate::transaction::{AsDatabase, Driver};
+use crate::transaction::{AsDatabase, Database, Driver};
+
+/// How long an update waits for the transaction of a key's first result.
+#[cfg(feature = "transaction")]
+const LONGEST_WAIT: Duration = Duration::from_secs(5);
+#[cfg(feature = "transaction")]
+const PAUSES: Backoff = Backoff::new(Duration::from_millis(5), Duration::from_millis(250));
 
 impl LockManager {
     /// Changes the value of a key's stored result atomically, for example to erase personal data.
@@ -33,7 +43,11 @@ impl LockManager {
     /// copies of the old value remain.
     ///
     /// Fields keep their stored order even if `T` sorts them, as `serde_json::Value` does, and the
-    /// parts that you don't change keep their text.
+    /// parts that you don't change keep their text, such as `12.50` in an `f64`, or a list's order
+    /// in a set.
+    ///
+    /// **This only sees the backend.** If the function has `within` or `transaction`, use
+    /// `update_result_in`, or your database keeps the old value.
     ///
     /// If somebody else changes the result at the same time, `change` runs again on their value. It
     /// may also get a value that it has already changed, after a failover or when you retry after
@@ -90,8 +104,8 @@ impl LockManager {
     /// backend has for the key, so `change` can run for each.
     ///
     /// It commits on a connection of the pool, and waits up to 5 s for an open transaction of the
-    /// key, so don't call it inside one. If the function has
-    /// [`copy_results`](crate::transaction::Database::copy_results), pass the same `Database`.
+    /// key, so don't call it inside one. If a key without a result is still in use by then, you get
+    /// [`LockError::Busy`].
     ///
     /// # Cancel safety
     ///
@@ -112,35 +126,86 @@ impl LockManager {
     ) -> Result<ResultLookup<T>, LockError> {
         let key = self.key_to_update(key)?;
         let database = pool.database();
-        let record = self.inner.naming.record(&key);
         // The database comes first, because a call could copy its old value to the backend again.
         let committed = loop {
-            let Some(result) = self.committed(database.clone(), key.clone(), false).await? else {
-                break None;
+            if let Some(committed) = self
+                .update_in_database(&database, &key, &mut change)
+                .await?
+            {
+                break committed;
+            }
+            let in_backend = if self.stores_results() {
+                self.update_in_backend(&key, &mut change).await?
+            } else {
+                ResultLookup::Missing
             };
-            let mut lookup = ResultLookup::parse(&key, result)?;
-            let Some(replacement) = apply(&key, &mut lookup, &mut change)? else {
-                break Some(lookup);
-            };
-            let replaced = database.replace_result(&record, &replacement).await;
-            if replaced.map_err(|error| LockError::from_backend(key.clone(), Mode::Queue, error))? {
-                break Some(lookup);
+            if !self.wait_for_commit(&database, &key).await? {
+                return Ok(in_backend);
             }
         };
         if !self.stores_results() {
-            return Ok(committed.unwrap_or(ResultLookup::Missing));
+            return Ok(committed);
         }
-        let Some(committed) = committed else {
-            return self.update_in_backend(&key, &mut change).await;
-        };
-        // A holder may have read the old value, which its release then copies.
-        if database.copies_results() && self.is_held(&key).await? {
+        // A holder may have the old value, which its release then stores: with `copy_results`, or
+        // as a function with `once` around one with `within`.
+        if self.is_held(&key).await? {
             return Err(busy(&key));
         }
         if self.result_ttl(key.clone()).await?.is_some() {
             drop(self.update_in_backend(&key, &mut change).await?);
         }
         Ok(committed)
+    }
+
+    /// Returns `None` if the database has neither a result nor a claim.
+    #[cfg(feature = "transaction")]
+    async fn update_in_database<T: Serialize + DeserializeOwned, D: Driver>(
+        &self,
+        database: &Database<D>,
+        key: &LockKey,
+        change: &mut impl FnMut(&mut T),
+    ) -> Result<Option<ResultLookup<T>>, LockError> {
+        let record = self.inner.naming.record(key);
+        while let Some(result) = self.committed(database.clone(), key.clone(), false).await? {
+            let mut lookup = ResultLookup::parse(key, result)?;
+            let Some(replacement) = apply(key, &mut lookup, change)? else {
+                return Ok(Some(lookup));
+            };
+            let replaced = database.replace_result(&record, &replacement).await;
+            if replaced.map_err(|error| LockError::from_backend(key.clone(), Mode::Queue, error))? {
+                return Ok(Some(lookup));
+            }
+        }
+        Ok(None)
+    }
+
+    /// Waits for an open transaction of the key, whose first result no read can see yet. Returns
+    /// whether the database has a result or a claim now.
+    ///
+    /// This polls, because taking the gate would make calls in reject and skip mode find it busy.
+    #[cfg(feature = "transaction")]
+    async fn wait_for_commit<D: Driver>(
+        &self,
+        database: &Database<D>,
+        key: &LockKey,
+    ) -> Result<bool, LockError> {
+        let record = self.inner.naming.record(key);
+        let give_up = clock::now() + LONGEST_WAIT;
+        let mut pauses = PAUSES;
+        loop {
+            // In this order, a transaction is seen by its gate or by its result.
+            let is_open = database.is_gate_held(&record).await;
+            let is_open = is_open
+                .map_err(|error| LockError::from_backend(key.clone(), Mode::Queue, error))?;
+            let committed = self.committed(database.clone(), key.clone(), false).await?;
+            if committed.is_some() || !is_open {
+                return Ok(committed.is_some());
+            }
+            if clock::now() > give_up {
+                return Err(busy(key));
+            }
+            clock::sleep(pauses.advance()).await;
+        }
     }
 
     fn key_to_update(&self, key: impl ResolveKey) -> Result<LockKey, LockError> {

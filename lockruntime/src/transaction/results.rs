@@ -69,6 +69,21 @@ impl<D: Driver> Database<D> {
         }
     }
 
+    /// Whether an open transaction has the key's gate.
+    pub(crate) async fn is_gate_held(&self, record: &str) -> Result<bool, BackendError> {
+        let request = sql::is_gate_held(RowId::of(record));
+        let reply = async {
+            let reply = request::send::<D, bool>(&self.pool, request).await?;
+            reply.ok_or_else(sql::unexpected)
+        };
+        match in_time(TIMEOUT, reply).await {
+            Ok(is_held) => Ok(is_held),
+            Err(error) => {
+                Err(request::explain::<D>(&self.pool, StepError::new(Step::Read, error)).await)
+            }
+        }
+    }
+
     /// For how long the result of the lock with this full name is still kept. With `forget`, deletes the result.
     pub(crate) async fn result(
         &self,

@@ -15,7 +15,7 @@ use crate::guard::HeldLock;
 use crate::os::identity;
 use crate::schema::row::{RowId, interval};
 pub(super) use crate::schema::sqlstate::{ABORTED, NO_TRANSACTION, OTHER_TRANSACTION};
-use crate::schema::uncached;
+use crate::schema::uncached::{self, uncached};
 use crate::stored::StoredResult;
 
 /// An empty request. It succeeds even in a transaction that has failed.
@@ -79,9 +79,13 @@ impl TxId {
 
 /// The condition for the row `l` of `pg_locks` that holds this advisory lock. A prepared transaction has no process, so it doesn't count.
 fn holds(number: &str) -> String {
+    format!("{} AND l.pid IS NOT NULL", holds_or_is_prepared(number))
+}
+
+fn holds_or_is_prepared(number: &str) -> String {
     format!(
         "l.locktype = 'advisory' AND l.granted AND l.objsubid = 1 AND (l.classid::bigint << 32 | l.objid::bigint) = {number} \
-         AND l.pid IS NOT NULL AND l.database = (SELECT oid FROM pg_database WHERE datname = current_database())"
+         AND l.database = (SELECT oid FROM pg_database WHERE datname = current_database())"
     )
 }
 
@@ -558,6 +562,15 @@ pub(super) fn blocked_for(id: RowId) -> Request {
         holds(&format!("lockruntime.gate({id})"))
     ))
     .after(NOT_DURABLE)
+}
+
+/// Whether a transaction that can still commit has this gate. The reply is `true` or `false`.
+pub(super) fn is_gate_held(id: RowId) -> Request {
+    let holds = holds_or_is_prepared(&format!("lockruntime.gate({})", bytes(id.as_ref())));
+    Request::new(format!(
+        "SELECT EXISTS (SELECT FROM pg_locks l WHERE {holds} AND {})::text AS reply",
+        uncached!()
+    ))
 }
 
 /// Ends the connection that has the gate. The reply is the id of its server process.
