@@ -265,6 +265,46 @@ async fn an_update_through_value_keeps_the_order_that_a_retry_needs() {
 }
 
 #[tokio::test]
+async fn an_erasure_leaves_an_operators_numbers_and_lists_as_they_were_written() {
+    #[derive(Debug, Serialize, Deserialize)]
+    struct Typed {
+        amounts: Vec<f64>,
+        tags: std::collections::BTreeSet<String>,
+        email: Option<String>,
+    }
+
+    let text = |email| {
+        let amounts = "[12.50,12,2.5e16,100000000000000000000]";
+        format!(r#"{{"amounts":{amounts},"tags":["b","c","a"],"email":{email}}}"#)
+    };
+    on_redis_and_postgres(async |url, locks| {
+        for key in ["typed", "value"] {
+            store(locks, key, 0).await;
+            let replace = lockctl(
+                url,
+                &["resolve", key, "--done", &text("\"a\""), "--replace"],
+            );
+            assert_eq!(replace.code, 0, "{replace:?}");
+        }
+        found(
+            locks
+                .update_result("typed", |it: &mut Typed| it.email = None)
+                .await,
+        );
+        found(
+            locks
+                .update_result("value", |it: &mut Value| it["email"] = Value::Null)
+                .await,
+        );
+        for key in ["typed", "value"] {
+            let shown = lockctl(url, &["show", key, "--value"]).out;
+            assert!(shown.contains(&text("null")), "{shown}");
+        }
+    })
+    .await;
+}
+
+#[tokio::test]
 async fn concurrent_updates_are_all_applied_even_if_they_write_the_same_value() {
     on_each_kind(async |locks| {
         store(locks, "count", 0).await;

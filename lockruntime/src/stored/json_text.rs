@@ -68,14 +68,15 @@ impl<'a> JsonText<'a> {
         self.names().into_iter().zip(&self.parts).collect()
     }
 
-    /// A text that ignores whitespace, escapes and the order of fields, but nothing else.
+    /// A text that ignores whitespace, escapes, the order of fields and the spelling of numbers, but
+    /// nothing else.
     pub(super) fn normalize(&self) -> String {
         if self.text.starts_with('"') {
             let decoded = serde_json::from_str::<String>(self.text);
             return decoded.map_or_else(|_| self.text.to_owned(), |text| quote(&text));
         }
         if !self.is_object() && !self.is_array() {
-            return self.text.to_owned();
+            return normalize_number(self.text).unwrap_or_else(|| self.text.to_owned());
         }
         let mut parts: Vec<_> = self.parts.iter().collect();
         if self.is_object() {
@@ -94,6 +95,28 @@ impl<'a> JsonText<'a> {
             format!("[{}]", items.join(","))
         }
     }
+}
+
+/// Writes a number as its significant digits and an exponent, without rounding it. `None` if the
+/// text is no number, or its exponent is absurdly large.
+fn normalize_number(text: &str) -> Option<String> {
+    let unsigned = text.trim_start_matches('-');
+    if !unsigned.starts_with(|first: char| first.is_ascii_digit()) {
+        return None;
+    }
+    let (mantissa, exponent) = unsigned.split_once(['e', 'E']).unwrap_or((unsigned, "0"));
+    let (whole, fraction) = mantissa.split_once('.').unwrap_or((mantissa, ""));
+    let digits = format!("{whole}{fraction}");
+    let significant = digits.trim_matches('0');
+    if significant.is_empty() {
+        return Some("0".to_owned());
+    }
+    let trailing_zeros = digits.len() - digits.trim_end_matches('0').len();
+    let exponent = exponent.parse::<isize>().ok()?;
+    let exponent = exponent.checked_add_unsigned(trailing_zeros)?;
+    let exponent = exponent.checked_sub_unsigned(fraction.len())?;
+    let sign = if text.starts_with('-') { "-" } else { "" };
+    Some(format!("{sign}{significant}e{exponent}"))
 }
 
 fn quote(text: &str) -> String {

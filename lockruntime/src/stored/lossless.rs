@@ -4,7 +4,7 @@
 //! before the change, and the *changed* value. The type alone causes what differs between the first
 //! two. [`keeps_all`] refuses that if it loses data, and [`restore_layout`] undoes the rest.
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap, VecDeque};
 
 use super::json_text::JsonText;
 
@@ -48,7 +48,7 @@ fn sort(array: &JsonText<'_>) -> Vec<String> {
     texts
 }
 
-/// Returns `changed` with the stored order of fields, and the stored text of each unchanged part.
+/// Returns `changed` with the stored order of fields and items, and the stored text of each unchanged part.
 /// `None` if there is nothing to restore.
 ///
 /// The function's own type can depend on both. An `IndexMap` has an order, serde can't read integer
@@ -73,23 +73,79 @@ struct Origin<'a> {
 }
 
 impl<'a> Origin<'a> {
-    /// Omits the items that a set has moved, and the fields that the type has added.
-    fn parts(self) -> impl Iterator<Item = Self> {
-        let parts = self.rewritten.parts_by_name();
-        self.stored.parts.iter().filter_map(move |stored| {
-            let rewritten = *parts.get(stored.name.as_str())?;
+    /// The stored fields or items with what the type has made of each, in the rewritten order.
+    /// Omits the fields that the type has added.
+    fn parts(self) -> Vec<Self> {
+        let by_name = self.stored.parts_by_name();
+        let in_place = self.rewritten.parts.iter().filter_map(|rewritten| {
+            let stored = *by_name.get(rewritten.name.as_str())?;
             is_part_of(stored, rewritten).then_some(Self { stored, rewritten })
-        })
+        });
+        let in_place: Vec<_> = in_place.collect();
+        if !self.stored.is_array() || in_place.len() == self.stored.parts.len() {
+            return in_place;
+        }
+        // A set has moved its items.
+        let mut by_value: HashMap<_, VecDeque<_>> = HashMap::new();
+        for item in &self.stored.parts {
+            by_value
+                .entry(item.normalize())
+                .or_default()
+                .push_back(item);
+        }
+        let moved = self.rewritten.parts.iter().filter_map(|rewritten| {
+            let stored = by_value.get_mut(&rewritten.normalize())?.pop_front()?;
+            Some(Self { stored, rewritten })
+        });
+        moved.collect()
     }
 
-    /// Each field's stored position, unless the type keeps their order. In that case, another order
-    /// is the caller's own change.
+    /// The origin of each part of `changed`, if it has one.
+    fn trace_parts(self, changed: &JsonText<'_>) -> Vec<Option<Self>> {
+        if changed.is_array() && self.stored.is_array() {
+            return trace_items(self.parts(), &changed.parts);
+        }
+        let parts = self.parts().into_iter();
+        let by_name: HashMap<_, _> = parts.map(|it| (it.stored.name.as_str(), it)).collect();
+        let names = changed.names().into_iter();
+        names.map(|name| by_name.get(name).copied()).collect()
+    }
+
+    /// Each part's stored position by its stored name, unless the type keeps their order. In that
+    /// case, another order is the caller's own change.
     fn lost_order(self) -> Option<HashMap<&'a str, usize>> {
         let positions: HashMap<_, _> = self.stored.names().into_iter().zip(0..).collect();
-        let mut names = self.rewritten.names();
-        names.retain(|name| positions.contains_key(name));
-        (names != self.stored.names()).then_some(positions)
+        let parts = self.parts().into_iter();
+        let is_kept = parts.is_sorted_by_key(|part| positions.get(part.stored.name.as_str()));
+        (!is_kept).then_some(positions)
     }
+}
+
+/// Pairs each item with an origin that has its text, preferably at its own index. The remaining
+/// items have been changed, so they get the remaining origins in their order.
+fn trace_items<'a>(origins: Vec<Origin<'a>>, items: &[JsonText<'_>]) -> Vec<Option<Origin<'a>>> {
+    let mut traced = vec![None; items.len()];
+    let mut unused = BTreeMap::new();
+    let mut by_text: HashMap<_, VecDeque<_>> = HashMap::new();
+    for (index, origin) in origins.into_iter().enumerate() {
+        let text = origin.rewritten.text;
+        match (items.get(index), traced.get_mut(index)) {
+            (Some(item), Some(place)) if item.text == text => *place = Some(origin),
+            _ => {
+                unused.insert(index, origin);
+                by_text.entry(text).or_default().push_back(index);
+            }
+        }
+    }
+    for (item, place) in items.iter().zip(&mut traced) {
+        if place.is_none() {
+            let index = by_text.get_mut(item.text).and_then(VecDeque::pop_front);
+            *place = index.and_then(|index| unused.remove(&index));
+        }
+    }
+    let mut unused = unused.into_values();
+    let fill = |place: Option<_>| place.or_else(|| unused.next());
+    traced.into_iter().map(fill).collect()
 }
 
 /// Recognizes the objects and arrays that the change has moved, as by removing an earlier item.
@@ -107,7 +163,9 @@ impl<'a> Origins<'a> {
         if origin.rewritten.is_object() {
             self.by_names.insert(origin.rewritten.names(), origin);
         }
-        origin.parts().for_each(|part| self.add(part));
+        for part in origin.parts() {
+            self.add(part);
+        }
     }
 
     /// The most similar origin. Among equals, that is the one `in_place`, which had the same path.
@@ -129,25 +187,25 @@ impl<'a> Origins<'a> {
         {
             return stored.text.to_owned();
         }
-        let old_parts: HashMap<_, _> = origin
-            .into_iter()
-            .flat_map(Origin::parts)
-            .map(|part| (part.stored.name.as_str(), part))
-            .collect();
+        let old_parts = origin.map_or_else(Vec::new, |origin| origin.trace_parts(changed));
         let mut parts = Vec::new();
-        for part in &changed.parts {
-            let in_place = old_parts.get(part.name.as_str()).copied();
-            parts.push((part, self.restore(part, in_place)));
+        for (index, part) in changed.parts.iter().enumerate() {
+            let old = old_parts.get(index).copied().flatten();
+            parts.push((part, self.restore(part, old), old));
         }
-        match origin.and_then(Origin::lost_order) {
-            Some(positions) if changed.is_object() => parts
-                .sort_by_key(|(part, _)| *positions.get(part.name.as_str()).unwrap_or(&usize::MAX)),
-            _ if parts.iter().all(|(part, text)| part.text == text) => {
+        let same_kind = origin.filter(|origin| origin.stored.is_array() == changed.is_array());
+        match same_kind.and_then(Origin::lost_order) {
+            // New parts come last.
+            Some(positions) if !parts.is_empty() => parts.sort_by_key(|(_, _, old)| {
+                let position = old.and_then(|old| positions.get(old.stored.name.as_str()));
+                position.copied().unwrap_or(usize::MAX)
+            }),
+            _ if parts.iter().all(|(part, text, _)| part.text == text) => {
                 return changed.text.to_owned();
             }
             _ => {}
         }
-        changed.join(parts.into_iter())
+        changed.join(parts.into_iter().map(|(part, text, _)| (part, text)))
     }
 }
 
@@ -179,8 +237,17 @@ mod tests {
             (r#"{"a":1,"a":2}"#, r#"{"a":2}"#, false),
             (r#"[{"a":1,"a":1}]"#, r#"[{"a":1}]"#, false),
             (r#"{"a":1,"a":2}"#, r#"{"a":1,"a":2,"b":[]}"#, false),
-            ("[1.10]", "[1.1]", false),
-            ("[-0]", "[-0.0]", false),
+            ("[1.10,12,2.5e16,-0]", "[1.1,12.0,2.5e+16,-0.0]", true),
+            ("[100,0.05,0e9]", "[1E2,5e-2,0]", true),
+            ("[1.10]", "[11]", false),
+            ("[10]", "[1]", false),
+            ("[-1]", "[1]", false),
+            ("[9007199254740993]", "[9007199254740992.0]", false),
+            (
+                "[1e99999999999999999999]",
+                "[1e99999999999999999998]",
+                false,
+            ),
             ("[{}]", "[[]]", false),
         ] {
             let verdict = keeps_all(stored.as_bytes(), rewritten.as_bytes());
@@ -231,11 +298,33 @@ mod tests {
     }
 
     #[test]
+    fn numbers_keep_their_spelling_and_a_sets_items_their_order() {
+        for (stored, rewritten, changed, expected) in [
+            ("[12.50,12]", "[12.5,12.0]", "[12.5,1.0]", "[12.50,1.0]"),
+            ("[1,2,3]", "[1.0,2.0,3.0]", "[2.0,3.0]", "[2,3]"),
+            ("[[2,1],7]", "[[1,2],7]", "[[1,2],0]", "[[2,1],0]"),
+            ("[3,1,2]", "[1,2,3]", "[1,3]", "[3,1]"),
+            ("[3,1,2]", "[1,2,3]", "[0,1,2,3]", "[3,1,2,0]"),
+            (
+                r#"[{"n":2.50,"e":"x"},{"n":1,"e":"y"}]"#,
+                r#"[{"n":1.0,"e":"y"},{"n":2.5,"e":"x"}]"#,
+                r#"[{"n":1.0,"e":"y"},{"n":2.5,"e":""}]"#,
+                r#"[{"n":2.50,"e":""},{"n":1,"e":"y"}]"#,
+            ),
+        ] {
+            assert!(keeps_all(stored.as_bytes(), rewritten.as_bytes()));
+            let restored =
+                restore_layout(stored.as_bytes(), rewritten.as_bytes(), changed.as_bytes());
+            assert_eq!(String::from_utf8(restored.unwrap()).unwrap(), expected);
+        }
+    }
+
+    #[test]
     fn a_types_new_fields_and_the_callers_own_order_are_kept() {
         for (stored, rewritten, changed) in [
             (r#"{"a":1}"#, r#"{"a":1,"b":0}"#, r#"{"a":1,"b":0}"#),
             (r#"{"z":1,"a":2}"#, r#"{"z":1,"a":2}"#, r#"{"a":2,"z":1}"#),
-            ("[1,2,3]", "[3,1,2]", "[3,1]"),
+            ("[1,2,3]", "[1,2,3]", "[3,1]"),
             ("[1]", "[1]", " null"),
         ] {
             let restored =
