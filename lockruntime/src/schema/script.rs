@@ -28,6 +28,14 @@ const TAKE_TURN: &str = "\
 -- Waits until no other transaction migrates. The number is \"lockrunt\" in ASCII.
 PERFORM pg_advisory_xact_lock(x'6c6f636b72756e74'::bigint);";
 
+/// From PostgreSQL 17 on, `transaction_timeout` ends the session, which no handler can turn into a
+/// skip. So it is off during an optional migration, which limits its own waits.
+const SUSPEND_TIMEOUT: &str =
+    "IF own_limit IS NOT NULL THEN PERFORM set_config('transaction_timeout', '0', true); END IF;";
+/// An error needs no such step, because it rolls the setting back.
+const RESUME_TIMEOUT: &str = "IF own_limit IS NOT NULL THEN PERFORM set_config('transaction_timeout', own_limit, true); END IF;";
+const OWN_LIMIT: &str = "own_limit text := current_setting('transaction_timeout', true);";
+
 /// Migration 1 would lock the table of `within.sql` for this statement although the index exists,
 /// and all calls would wait behind the longest open transaction.
 const CREATE_INDEX: &str =
@@ -102,7 +110,7 @@ pub(crate) fn requests(needed: u16) -> [String; 2] {
 /// One statement that applies migrations 1 to 5.
 ///
 /// The migrations after `needed` are optional. If the connection may not apply them, or can't lock
-/// their tables, it skips them without an error.
+/// their tables in time, it skips them without an error.
 pub(crate) fn apply_up_to_5(needed: u16, selection: Selection) -> String {
     let mut required = String::new();
     let mut optional = String::new();
@@ -127,9 +135,11 @@ pub(crate) fn apply_up_to_5(needed: u16, selection: Selection) -> String {
     if !optional.is_empty() {
         // The handler also rolls the setting back, so it only counts what stays applied.
         optional = format!(
-            "BEGIN
+            "DECLARE {OWN_LIMIT} BEGIN
+{SUSPEND_TIMEOUT}
 {optional}{NOTE_COUNT}
-EXCEPTION WHEN insufficient_privilege OR read_only_sql_transaction OR lock_not_available THEN NULL;
+{RESUME_TIMEOUT}
+EXCEPTION WHEN query_canceled OR insufficient_privilege OR read_only_sql_transaction OR lock_not_available THEN NULL;
 END;
 "
         );
@@ -167,18 +177,21 @@ pub(crate) fn apply_6(selection: Selection) -> String {
     let lacks_columns = lacks_columns!();
     let is_published = is_published!();
     format!(
-        "DO $lockruntime$ DECLARE applied integer := 0; BEGIN
+        "DO $lockruntime$ DECLARE applied integer := 0; {OWN_LIMIT} BEGIN
 {NOTE_COUNT}
 BEGIN
 IF 5 <> ALL ({present}) OR 6 = ANY ({skipped}) THEN RETURN; END IF;
 IF 6 IN ({lacks_columns}) AND {is_published} THEN
     RAISE 'its tables are in a publication, whose subscribers would stop; `lockctl doctor` shows the steps';
 END IF;
+{SUSPEND_TIMEOUT}
 {TAKE_TURN}
-IF 6 = ANY ({skipped}) THEN RETURN; END IF;
-EXECUTE $migration$\n{sql}$migration$;
-applied := 1;
-{NOTE_COUNT}
+IF 6 <> ALL ({skipped}) THEN
+    EXECUTE $migration$\n{sql}$migration$;
+    applied := 1;
+    {NOTE_COUNT}
+END IF;
+{RESUME_TIMEOUT}
 EXCEPTION WHEN OTHERS OR query_canceled THEN RAISE NOTICE 'skipped the optional migration 6: %', SQLERRM;
 END;
 END $lockruntime$;

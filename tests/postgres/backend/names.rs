@@ -103,6 +103,33 @@ async fn behind_a_backup_it_is_skipped_but_migration_5_is_not() {
     assert_skipped(&owner, &mut sql, "couldn't lock the table").await;
 }
 
+/// Only PostgreSQL 17 and later have `transaction_timeout`.
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn no_timeout_of_the_role_makes_an_optional_migration_an_error() {
+    let (_, mut backup) = database_at("names_timeouts", 4);
+    let owner = owners_url("names_timeouts");
+    let mut sql = SERVER.sql("names_timeouts");
+    let timeouts =
+        "SELECT name FROM pg_settings WHERE name IN ('statement_timeout', 'transaction_timeout')";
+    for (table, last) in [("marks", "4"), ("results", "5")] {
+        backup.run(&BACKUP.replace("results", table));
+        for timeout in sql.run(timeouts) {
+            sql.run("ALTER DATABASE names_timeouts RESET ALL");
+            sql.run(&format!(
+                "ALTER DATABASE names_timeouts SET {timeout} = '2s'"
+            ));
+            let db = sqlx::PgPool::connect(&owner).await.unwrap();
+            lockruntime::transaction::migrate(&db).await.unwrap();
+            if last == "5" {
+                assert_eq!(migrate(&owner).await.unwrap(), 0, "{timeout}");
+            }
+            assert_eq!(sql.run(LAST), [last], "{timeout}");
+        }
+        backup.run("COMMIT");
+    }
+    assert_eq!(migrate(&owner).await.unwrap(), 1);
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn in_a_publication_only_the_file_itself_applies_it() {
     let (_, mut sql) = database_at("names_published", 5);
