@@ -46,14 +46,14 @@ fn manager(url: &str, app: &str) -> LockManager {
         .unwrap()
 }
 
-async fn pay(locks: &LockManager, key: &str) {
+async fn pay(locks: &LockManager, key: &str) -> u64 {
     let paid = locks
         .lock(key)
         .once(DAY)
         .on_interrupted(lockruntime::OnInterrupted::Run)
         .run(async { Ok::<_, ()>(1) })
         .await;
-    paid.unwrap().unwrap();
+    paid.unwrap().unwrap().value
 }
 
 #[tokio::test]
@@ -80,14 +80,10 @@ async fn an_advised_command_acts_on_the_same_lock() {
             Some(&other_url),
         );
         assert!(!shown.contains('\u{202e}'), "{shown}");
-        let (code, printed) = shell(advised(&shown), Some(&other_url));
-        assert_eq!(
-            (code, own.stored_result(key).await.unwrap()),
-            (0, None),
-            "{shown}{printed}"
-        );
+        let (code, printed) = shell(&advised(&shown).replace("JSON", "2"), Some(&other_url));
+        assert_eq!((code, pay(&own, key).await), (0, 2), "{shown}{printed}");
         for locks in &others {
-            assert!(locks.stored_result(key).await.unwrap().is_some(), "{shown}");
+            assert_eq!(pay(locks, key).await, 1, "{shown}");
         }
     }
 }
@@ -109,8 +105,9 @@ async fn advice_has_no_password_and_fails_until_its_url_is_filled_in() {
         Some(&url),
     );
     assert!(!shown.contains("secret"), "{shown}");
-    assert_eq!(shell(advised(&shown), Some(&url)).0, 2);
-    assert!(locks.stored_result("k").await.unwrap().is_some());
+    let replace = advised(&shown).replace("JSON", "2");
+    assert_eq!(shell(&replace, Some(&url)).0, 2);
+    assert_eq!(pay(&locks, "k").await, 1);
 }
 
 #[tokio::test]

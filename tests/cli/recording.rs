@@ -144,7 +144,10 @@ async fn a_copy_of_a_recorded_result_has_an_unknown_request_too() {
         &["--value=n", "--write"],
     );
     on_redis_and_postgres(async |url, locks| {
-        let copy = lockctl(url, &["copy", "--from", &source.url(), "--write"]);
+        let copy = lockctl(
+            url,
+            &["copy", "--from", &source.url(), "--across-names", "--write"],
+        );
         assert_eq!(copy.code, SUCCESS, "{copy:?}");
         assert_request_is_unknown(url, locks, 1).await;
     })

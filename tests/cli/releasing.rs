@@ -4,10 +4,9 @@ use lockruntime::LockError;
 use lockruntime::cli::{NOT_HELD, SUCCESS, USAGE_ERROR};
 use tests::lockctl::lockctl;
 use tests::masters::Masters;
-use tests::wire::{APP, ENVIRONMENT};
 use tests::{RedisServer, tidy, timing, wire};
 
-use super::{advised, waiter};
+use super::waiter;
 
 #[tokio::test]
 async fn a_wrong_owner_changes_nothing() {
@@ -137,13 +136,9 @@ async fn a_stored_result_is_forgotten() {
     };
     assert!(!pay().await.unwrap().unwrap().replayed);
     let shown = lockctl(&url, &["show", "boleto:42"]);
-    assert!(
-        shown.out.contains(&format!(
-            ": {} forget boleto:42\n",
-            advised(&server, APP, ENVIRONMENT)
-        )),
-        "{shown:?}"
-    );
+    assert!(shown.out.contains("has succeeded"), "{shown:?}");
+    // Whoever pasted that command would let the next retry pay again.
+    assert!(!format!("{shown:?}").contains("forget"), "{shown:?}");
     let shown = lockctl(&url, &["--json", "show", "boleto:42"]);
     let shown: serde_json::Value = serde_json::from_str(&shown.out).unwrap();
     assert!(shown["resultKeptMs"].as_u64().unwrap() > 0, "{shown}");

@@ -54,12 +54,13 @@ async fn show_and_forget_reach_a_result_in_the_database() {
         .json();
     assert!(shown["resultKeptMs"].as_u64().unwrap() > 23 * 3_600_000);
 
-    let without = run(&["forget", &key]).await;
-    assert!(
-        without.code == 3 && without.complaints.contains("--database"),
-        "{}",
-        without.complaints
-    );
+    for command in ["show", "forget"] {
+        let without = run(&[command, &key]).await;
+        assert!(
+            without.code == 3 && without.complaints.contains("--database"),
+            "{without:?}"
+        );
+    }
     let wrong = run(&[
         "forget",
         &key,
@@ -111,7 +112,7 @@ async fn show_and_forget_reach_a_result_of_within_without_a_storage() {
 
     let shown = run(NONE, "show").out;
     assert!(
-        shown.contains("has succeeded") && shown.contains("--app shop --env test forget"),
+        shown.contains("has succeeded") && !shown.contains("forget"),
         "{shown}"
     );
     assert!(shown.contains("free, with no waiters"), "{shown}");

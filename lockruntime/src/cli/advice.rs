@@ -12,6 +12,9 @@ pub(super) use crate::report::word;
 /// Stands for a URL that may have a password. A command that is pasted with it fails.
 const SAME_URL: &str = "THE_SAME_URL";
 
+/// For a command that has only looked into the backend.
+pub(super) const ADD_DATABASE: &str = "if the function uses `within` or `transaction`, its result is in PostgreSQL: add --database URL";
+
 /// Advises commands for the backend, the `app` and the `env` of this run.
 pub(super) fn for_run(storage: &StorageArguments, system: (&str, &str)) -> Advice {
     Advice::new(

@@ -119,9 +119,7 @@ pub(super) async fn forget(
                 .command("show", key, &advice::database(database))
         )?;
     } else if database.is_none() && !screen.json {
-        let hint = "if the function uses `within` or `transaction`, its result is in PostgreSQL: \
-                    add --database URL";
-        writeln!(screen.complaints, "lockctl: {hint}")?;
+        writeln!(screen.complaints, "lockctl: {}", advice::ADD_DATABASE)?;
     }
     Ok(if forgotten { SUCCESS } else { NOT_HELD })
 }

@@ -49,6 +49,9 @@ pub(super) async fn show(
             label(key)
         )?;
     }
+    if found_nothing && database.is_none() {
+        writeln!(screen.complaints, "lockctl: {}", advice::ADD_DATABASE)?;
+    }
     if found_nothing {
         advice::about_pasted(key, "show", "", screen)?;
     }

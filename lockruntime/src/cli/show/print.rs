@@ -99,9 +99,6 @@ pub(super) fn write_summary(
     database: Option<&str>,
     screen: &mut Screen<'_>,
 ) -> io::Result<()> {
-    let forget = screen
-        .advice
-        .command("forget", key, &advice::database(database));
     let (status, tone) = match (&state.snapshot.held, state.exit_code()) {
         (Some(_), _) => ("held", Tone::Warning),
         (None, _) if state.database.holder().is_some() => ("held by a transaction", Tone::Warning),
@@ -117,6 +114,9 @@ pub(super) fn write_summary(
         painted(status, tone, screen.colored)
     )?;
     if let Some(left) = state.result.filter(|_| state.database.has_claim()) {
+        let forget = screen
+            .advice
+            .command("forget", key, &advice::database(database));
         writeln!(
             screen.out,
             "\nThe key was claimed but has no result: the function started, and its outcome is \
@@ -162,10 +162,6 @@ pub(super) fn write_summary(
                  correct that function's value, unless it has `transaction`: {replace}"
             )?;
         }
-        writeln!(
-            screen.out,
-            "If its work is safe to repeat, which a payment isn't, let it run again: {forget}"
-        )?;
     } else if let Some(mark) = &state.mark {
         let started = report::start(mark.started);
         writeln!(
