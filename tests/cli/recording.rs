@@ -163,12 +163,10 @@ fn a_recorded_result_does_not_give_its_recording_as_its_start() {
         let path = folder.path().join("rows.csv");
         std::fs::write(&path, format!("id\n{id}\n")).unwrap();
         let path = path.to_str().unwrap();
-        lockctl(
-            &url,
-            &["record", "<id>", path, "--ttl=forever", option, "--write"],
-        );
+        let words = ["record", "<id>", path, "--ttl=forever", option, "--write"];
+        assert_eq!(lockctl(&url, &words).code, SUCCESS);
     }
-    lockctl(&url, &["resolve", "2", "--done=7"]);
+    assert_eq!(lockctl(&url, &["resolve", "2", "--done=7"]).code, SUCCESS);
     for key in ["1", "2"] {
         let listed = lockctl(&url, &["results", key, "--json"]).json();
         assert_eq!(listed["results"][0]["neverExpires"], true, "{listed}");
