@@ -51,13 +51,13 @@ pub async fn pay(bank: &Bank, id: u64, cents: u64) -> Result<Receipt, PayError> 
 
 /// Reads a receipt that an operator has restored, which names no function.
 async fn read_recorded(id: u64) -> Result<Option<Receipt>, LockError> {
-    let Some(locks) = LockManager::current() else {
-        return Ok(None);
-    };
-    Ok(match locks.result(key!("boleto:<id>")).await? {
-        ResultLookup::Found(found) if found.function.is_none() => found.value,
-        _ => None,
-    })
+    if let Some(locks) = LockManager::current()
+        && let ResultLookup::Found(found) = locks.result(key!("boleto:<id>")).await?
+        && found.function.is_none()
+    {
+        return Ok(found.value);
+    }
+    Ok(None)
 }
 
 #[tokio::test]
