@@ -86,6 +86,8 @@ pub(super) struct Leaving {
     pub(super) deadline: Moment,
     /// The backend has neither confirmed the request, nor refused it with a permanent error.
     pub(super) is_pending: bool,
+    /// New calls for the key wait for the next reply or failure (invariant 9).
+    pub(super) blocks_key: bool,
 }
 
 impl Leaving {
@@ -114,6 +116,7 @@ impl Leaving {
             delivery: None,
             deadline: Moment::END,
             is_pending: true,
+            blocks_key: false,
         }
     }
 
@@ -217,12 +220,14 @@ impl Leaving {
             self.is_pending = false;
         }
         self.flight = None;
+        self.blocks_key = false;
         self.due = now + pause;
         self.tries = self.tries.saturating_add(1);
     }
 
     fn confirm(&mut self) {
         self.flight = None;
+        self.blocks_key = false;
         self.deadline = Moment::END;
         self.is_pending = false;
     }

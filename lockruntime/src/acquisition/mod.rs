@@ -21,9 +21,9 @@
 //! - At that moment, or after `max_hold`, a guard goes to `Lost`. For a function, see invariant 8.
 //! - If the watchdog's thread panics, `Held` goes to `Lost`, and calls that wait or leave go to `Done`.
 //!
-//! Everything that happens is an [`Input`]. [`Acquisition::step`] changes the state and the deadline while it holds a mutex. It does no
-//! I/O, reads no clock, and wakes no task. It returns [`Effects`], which the calling thread performs after it has unlocked the mutex. The
-//! code for that is in `crate::watchdog`, which also takes the steps for timers and replies.
+//! Everything that happens is an [`Input`]. A [`Step`] changes the state and the deadline under the
+//! acquisition's mutex. It does no I/O, reads no clock, and wakes no task, but only notes its
+//! [`Effects`]. One function takes all steps and performs their effects: `watchdog/step.rs`.
 //!
 //! # Invariants
 //!
@@ -67,6 +67,11 @@
 //!     was requested, and then the first renewal asks for the rest.
 //! 14. **Only its own tickets.** A manager never releases the lock of a ticket that it didn't
 //!     issue, even if that ticket starts with the manager's id: `watchdog/withdrawn.rs`.
+//! 15. **The table follows the state.** A step changes the manager's queues, gates and timers before
+//!     it unlocks the state, so no thread can apply or see a later step first. Events, wakers, the
+//!     steps of other tickets and requests follow the unlock, and a finished call only leaves the
+//!     table after its event. The order of the locks is one acquisition's mutex, and then the table's.
+//!     So `Table::own_result`, which reads another acquisition, runs before a step and not in it.
 //!
 //! # Dropping
 //!
@@ -97,7 +102,7 @@ pub(crate) mod tests;
 use std::num::NonZeroU32;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
-use std::task::{Poll, Waker};
+use std::task::Waker;
 use std::time::Duration;
 
 use tokio::runtime::Id;
@@ -119,8 +124,8 @@ pub(crate) use exit_state::ExitState;
 pub(crate) use leaving::ReleaseOutcome;
 pub(crate) use long_wait::Reminder;
 pub(crate) use spec::CallSpec;
-pub(crate) use state::watchdog_ended;
-use state::{State, Step};
+use state::State;
+pub(crate) use state::{Step, watchdog_ended};
 
 /// Returns when the reply to an acquire request on the caller's own connection is overdue: `valid`
 /// after `sent`. The time is rounded up, so that the watchdog wakes once for many such timers.
@@ -209,47 +214,33 @@ impl Acquisition {
         due
     }
 
-    /// Takes a step. The caller must perform the effects.
-    pub(crate) fn step(&self, input: Input, now: Moment, timing: &Timing) -> Effects {
+    /// Locks the state while `take` makes a step, which must end with [`Step::end`].
+    pub(crate) fn lock_step<T>(
+        &self,
+        (now, timing): (Moment, &Timing),
+        effects: &mut Effects,
+        take: impl FnOnce(Step<'_>) -> T,
+    ) -> T {
         let mut state = lock(&self.state);
-        let mut step = Step::new(self, &mut state, now, timing);
-        step.take(input);
-        step.end()
+        take(Step::new(self, &mut state, (now, timing), effects))
     }
 
     /// Returns how long to wait for the reply to an acquire request that is sent now, and until
     /// when the backend may execute it. `served` is when the backend last answered another request,
     /// so the time before it doesn't count as an outage.
     pub(crate) fn patience(&self, served: Moment, now: Moment, timing: &Timing) -> Patience {
-        Step::new(self, &mut lock(&self.state), now, timing).patience(served)
+        let effects = &mut Effects::default();
+        self.lock_step((now, timing), effects, |mut step| step.patience(served))
     }
 
     /// The limits of a release or withdrawal that is sent now.
-    pub(crate) fn patience_to_leave(&self, now: Moment, timing: &Timing) -> Patience {
-        Step::new(self, &mut lock(&self.state), now, timing).patience_to_leave()
+    pub(crate) fn patience_to_leave(&self, now: Moment) -> Patience {
+        lock(&self.state).patience_to_leave(now + self.spec.lease)
     }
 
     /// Whether the request that was sent at `sent` still has no reply.
     pub(crate) fn awaits(&self, sent: Moment) -> bool {
         lock(&self.state).awaits(sent)
-    }
-
-    /// Checks whether the lock was acquired, and begins to hold it. `reply` is the reply to the request that this caller sent itself, if it
-    /// has just arrived. It is applied first, without waking the task, because that is being polled.
-    pub(crate) fn poll_acquire(
-        &self,
-        reply: Option<Input>,
-        now: Moment,
-        timing: &Timing,
-        waker: &Waker,
-    ) -> (Poll<AcquirePoll>, Effects) {
-        let mut state = lock(&self.state);
-        let mut step = Step::new(self, &mut state, now, timing);
-        if let Some(reply) = reply {
-            step.take(reply);
-        }
-        let polled = step.poll_acquire(waker);
-        (polled, step.end())
     }
 
     /// Whether the lock is held at `now`, judged by the local deadline (invariant 1).

@@ -1,6 +1,7 @@
 //! Tests of single sequences. `watchdog::simulation` tests random ones.
 
 use std::sync::atomic::{AtomicUsize, Ordering as Atomic};
+use std::task::Poll;
 
 use super::*;
 use crate::backend::{
@@ -53,6 +54,27 @@ fn acquisition(spec: CallSpec) -> Arc<Acquisition> {
 /// A call in queue mode, before its first step.
 pub(crate) fn new_call() -> Arc<Acquisition> {
     acquisition(spec(Mode::Queue, None))
+}
+
+/// Steps without a manager, whose effects the test performs.
+impl Acquisition {
+    pub(crate) fn step(&self, input: Input, now: Moment, timing: &Timing) -> Effects {
+        self.step_with((now, timing), |step| step.take(input)).1
+    }
+
+    pub(crate) fn step_with<T>(
+        &self,
+        times: (Moment, &Timing),
+        change: impl FnOnce(&mut Step<'_>) -> T,
+    ) -> (T, Effects) {
+        let mut effects = Effects::default();
+        let output = self.lock_step(times, &mut effects, |mut step| {
+            let output = change(&mut step);
+            step.end();
+            output
+        });
+        (output, effects)
+    }
 }
 
 /// One acquisition without a storage. The test sends the replies.
@@ -141,7 +163,7 @@ impl Bench {
     fn poll_with(&mut self, waker: &Waker, now: u64) -> (Poll<AcquirePoll>, Option<Request>) {
         let (turn, effects) = self
             .acquisition
-            .poll_acquire(None, at(now), &self.timing, waker);
+            .step_with((at(now), &self.timing), |step| step.poll_acquire(waker));
         (turn, self.perform(effects))
     }
 

@@ -20,6 +20,7 @@ use std::time::Duration;
 use futures_util::future::{self, Either};
 
 use super::Watchdog;
+use super::step::Stepper;
 use super::table::{Admission, TableState};
 use super::thread::Message;
 use super::window::DirectPermit;
@@ -110,8 +111,10 @@ impl Watchdog {
             acquisition.expect_reply(now, timeout)
         });
         let acquisition = Arc::new(acquisition);
-        let (admission, changed) = shared.table.enter(&acquisition, timer);
-        self.follow(changed);
+        let (admission, wakes_thread) = shared.table.enter(&acquisition, timer);
+        if wakes_thread {
+            self.wake_thread();
+        }
         let mut request = None;
         match admission {
             Admission::Starts => {
@@ -125,12 +128,13 @@ impl Watchdog {
                 let last = direct
                     .as_ref()
                     .map(|(connection, _)| connection.last_execution(validity()));
-                let mut effects = acquisition.step(Input::Started { last }, now, &timing);
-                let own = effects
-                    .request
-                    .take_if(|request| direct.is_some() && *request == Request::Acquire);
-                self.apply(&acquisition, &mut effects, now);
-                if let (Some(_), Some((connection, permit)), Some(last)) = (own, direct, last) {
+                let is_direct = self
+                    .stepper()
+                    .step_with(&acquisition, (now, &timing), |step| {
+                        step.take(Input::Started { last });
+                        last.is_some() && step.claim_request(Request::Acquire)
+                    });
+                if is_direct && let Some(((connection, permit), last)) = direct.zip(last) {
                     let acquire =
                         shared.acquire_request(&acquisition, Patience::default(), &timing);
                     request = Some(DirectRequest {
@@ -181,16 +185,13 @@ impl Watchdog {
             .flatten();
         let (now, timing) = (clock::now(), shared.timing(acquisition));
         let (awaited, direct) = (true, connection.is_some());
-        // in a block, so that the future doesn't contain the effects
-        let own = {
-            let mut effects = acquisition.step(Input::Left { awaited, direct }, now, &timing);
-            let own = effects
-                .request
-                .take_if(|request| direct && *request == Request::DIRECT_RELEASE);
-            self.apply(acquisition, &mut effects, now);
-            own
-        };
-        if let (Some(_), Some(connection)) = (own, connection) {
+        let is_direct = self
+            .stepper()
+            .step_with(acquisition, (now, &timing), |step| {
+                step.take(Input::Left { awaited, direct });
+                direct && step.claim_request(Request::DIRECT_RELEASE)
+            });
+        if is_direct && let Some(connection) = connection {
             let release = shared.release_request(acquisition, None, &timing);
             let mut request = DirectRequest {
                 watchdog: self,
@@ -284,8 +285,16 @@ impl WaitingCaller<'_> {
             (reply, self.request) = (Some(input), None);
         }
         let (now, timing) = (clock::now(), shared.timing(acquisition));
-        let (polled, mut effects) = acquisition.poll_acquire(reply, now, &timing, context.waker());
-        self.watchdog.apply(acquisition, &mut effects, now);
+        let polled = self
+            .watchdog
+            .stepper()
+            .step_with(acquisition, (now, &timing), |step| {
+                // In the same step, so that the reply doesn't wake the task that is being polled.
+                if let Some(reply) = reply {
+                    step.take(reply);
+                }
+                step.poll_acquire(context.waker())
+            });
         self.waits = polled.is_pending();
         if self.waits
             && let Some(reminder) = acquisition.take_long_wait()

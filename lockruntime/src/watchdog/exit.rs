@@ -143,8 +143,8 @@ impl Process {
         let mut is_blind = false;
         for manager in managers {
             let calls = manager.table.exit_state();
-            // A call only leaves the table after its manager's flag is set, so one of them shows.
-            if calls.has_found_loss || manager.has_lost_a_lock.load(Relaxed) {
+            // The flag is read second, because a step sets it before its state can be seen.
+            if manager.has_lost_a_lock.load(Relaxed) {
                 self.has_lost_a_lock.store(true, Relaxed);
                 self.has_unlogged_loss.store(calls.has_found_loss, Relaxed);
                 return Moment::ZERO;
@@ -330,7 +330,7 @@ mod tests {
         };
         let manager = Arc::new(Shared::new(settings, &NoStorage));
         let call = new_call();
-        drop(manager.table.enter(&call, None));
+        manager.table.enter(&call, None);
         let step = |input| drop(call.step(input, START, &timing));
         step(Input::Started { last: None });
         step(Input::AcquireReply {
@@ -340,11 +340,8 @@ mod tests {
             backlog: Duration::ZERO,
             known: true,
         });
-        assert!(
-            call.poll_acquire(None, START, &timing, Waker::noop())
-                .0
-                .is_ready()
-        );
+        let (polled, _) = call.step_with((START, &timing), |it| it.poll_acquire(Waker::noop()));
+        assert!(polled.is_ready());
         if has_left {
             step(Input::Left {
                 awaited: false,
@@ -391,10 +388,11 @@ mod tests {
     }
 
     #[test]
-    fn the_exit_sees_a_loss_before_its_manager_has_noted_it() {
+    fn the_exit_sees_a_loss_before_its_manager_has_logged_it() {
         let manager = manager(LONGEST_WAIT, true);
         let reply = Input::ReleaseReply(Ok(Released::NotHeld));
         drop(manager.table.all()[0].step(reply, START, &manager.settings.timing));
+        manager.has_lost_a_lock.store(true, Relaxed);
         let process = Process::new();
         let mut last_seen = START;
         let end = process.find_end(&[manager], START, &mut last_seen);

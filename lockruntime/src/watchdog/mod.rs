@@ -10,7 +10,7 @@
 //! ```
 //!
 //! Each manager has one thread for this. It doesn't depend on the callers' runtimes, so it also works while they block. The thread or
-//! caller that takes a step of an [`Acquisition`] also performs its effects, in [`Shared::apply`]. The caller's side is in
+//! caller that takes a step of an [`Acquisition`] also performs its effects, in `step.rs`. The caller's side is in
 //! `caller.rs`, and the thread's in `thread/`.
 //!
 //! A manager without a storage has nothing to renew, so its thread only starts with the first message to it. When the process exits,
@@ -26,7 +26,7 @@
 //! | another process | a handoff message, and then an acquire request | `Thread::receive` |
 //! | either, if that was lost | its next heartbeat | [`KeyQueue::reply`](key_queue::KeyQueue::reply) |
 //!
-//! Then [`Shared::apply`] wakes the caller's task. On a quorum, the next ticket has to acquire the lock itself: see `backend/redis/quorum`.
+//! Then the step wakes the caller's task. On a quorum, the next ticket has to acquire the lock itself: see `backend/redis/quorum`.
 
 mod backlog;
 mod caller;
@@ -39,6 +39,7 @@ mod permits;
 mod shared;
 #[cfg(test)]
 mod simulation;
+mod step;
 mod table;
 mod thread;
 mod window;
@@ -52,7 +53,7 @@ use std::time::Duration;
 use tokio::runtime::{Builder, Runtime};
 use tokio::sync::{mpsc, oneshot};
 
-use crate::acquisition::{Acquisition, Effects, Input, Request, watchdog_ended};
+use crate::acquisition::{Acquisition, Input, Request, watchdog_ended};
 use crate::backend::{Backend, BackendError, BoxFuture};
 use crate::error::LockError;
 use crate::os::clock::{self, Moment};
@@ -66,7 +67,8 @@ use durability::Durability;
 pub(crate) use durability::DurabilityCheck;
 pub(crate) use exit::{CallWithoutLease, is_watchdog_thread};
 use shared::Shared;
-use table::{Changed, TableState};
+use step::Stepper;
+use table::TableState;
 use thread::{Message, Thread};
 pub(crate) use work::Work;
 
@@ -248,45 +250,13 @@ impl Watchdog {
 
     /// Takes a step for an acquisition, and performs its effects. Requests go through the thread.
     pub(crate) fn step(&self, acquisition: &Arc<Acquisition>, input: Input) {
-        let now = clock::now();
-        if self.is_inherited() {
-            return;
-        }
-        let mut effects = acquisition.step(input, now, &self.0.shared.timing(acquisition));
-        self.apply(acquisition, &mut effects, now);
-    }
-
-    /// Performs the effects of a step. Its request goes through the thread.
-    fn apply(&self, acquisition: &Arc<Acquisition>, effects: &mut Effects, now: Moment) {
-        if effects.blocks_key == Some(true) {
-            self.note_background_release();
-        }
-        self.follow(self.0.shared.apply(acquisition, effects, now));
-        if let Some(request) = effects.request {
-            self.send(acquisition, request, now);
+        if !self.is_inherited() {
+            self.stepper().step(acquisition, input);
         }
     }
 
-    fn follow(&self, table: Changed) {
-        for (acquisition, input) in table.others {
-            self.step(&acquisition, input);
-        }
-        if table.wakes_thread {
-            // fails if the thread has ended; then there are no timers
-            self.post(Message::CheckTimers);
-        }
-    }
-
-    /// Sends a request through the thread.
-    fn send(&self, acquisition: &Arc<Acquisition>, request: Request, sent: Moment) {
-        let message = Message::Send {
-            acquisition: Arc::clone(acquisition),
-            request,
-            sent,
-        };
-        if !self.post(message) {
-            self.step(acquisition, Input::WatchdogEnded);
-        }
+    fn stepper(&self) -> impl Stepper {
+        self
     }
 
     /// Releases a lock, or leaves the queue, in the background. Never blocks.
@@ -375,6 +345,28 @@ impl Watchdog {
             drop(ended.await);
         }
         self.0.shared.has_shut_down.store(true, Ordering::Relaxed);
+    }
+}
+
+impl Stepper for &Watchdog {
+    fn shared(&self) -> &Shared {
+        &self.0.shared
+    }
+
+    fn wake_thread(&self) {
+        // fails if the thread has ended; then there are no timers
+        self.post(Message::CheckTimers);
+    }
+
+    fn send(&mut self, acquisition: &Arc<Acquisition>, request: Request, sent: Moment) {
+        let message = Message::Send {
+            acquisition: Arc::clone(acquisition),
+            request,
+            sent,
+        };
+        if !self.post(message) {
+            self.step(acquisition, Input::WatchdogEnded);
+        }
     }
 }
 

@@ -1,4 +1,4 @@
-//! The data that callers and the watchdog's thread share, and the code that performs the effects of a step.
+//! The data that callers and the watchdog's thread share, and the requests that both send.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -8,9 +8,9 @@ use tokio::runtime::Handle;
 use tokio::sync::watch;
 
 use super::Settings;
-use super::table::{Changed, Table};
+use super::table::Table;
 use super::window::Windows;
-use crate::acquisition::{Acquisition, CallSpec, Effects, Input, ManagerContext};
+use crate::acquisition::{Acquisition, CallSpec, Input, ManagerContext};
 use crate::backend::{
     AcquireRequest, AttemptEnd, Backend, CallerConnection, CallerConnections, MarkLabel, Patience,
     ReleaseRequest, WithdrawRequest,
@@ -153,29 +153,6 @@ impl Shared {
         Acquisition::new(spec, ticket, since, runtime, context)
     }
 
-    /// Performs the effects of a step. The calling thread still has to send its request, and to do what this returns.
-    pub(super) fn apply(
-        &self,
-        acquisition: &Arc<Acquisition>,
-        effects: &mut Effects,
-        now: Moment,
-    ) -> Changed {
-        // This comes first, because the user's callback may exit the process.
-        if effects.was_lost {
-            self.has_lost_a_lock.store(true, Ordering::Relaxed);
-        }
-        effects.emit(acquisition);
-        let timing = &self.settings.timing;
-        let changed = self.table.apply(acquisition, effects, (now, timing));
-        if let Some(caller) = effects.wake.take() {
-            caller.wake();
-        }
-        if effects.changed {
-            acquisition.notify();
-        }
-        changed
-    }
-
     /// The next holder and its input, if the reply to a request of `holder` names one. The request
     /// was sent at `sent`.
     pub(super) fn next_holder(
@@ -219,9 +196,9 @@ impl Shared {
     }
 
     /// The limits of a release or withdrawal that the watchdog sends now.
-    pub(super) fn patience_to_leave(&self, acquisition: &Acquisition, timing: &Timing) -> Patience {
+    pub(super) fn patience_to_leave(&self, acquisition: &Acquisition) -> Patience {
         if self.settings.is_patient {
-            acquisition.patience_to_leave(clock::now(), timing)
+            acquisition.patience_to_leave(clock::now())
         } else {
             Patience::default()
         }
@@ -293,7 +270,7 @@ impl Shared {
             unmark: acquisition.attempt_end() == Some(AttemptEnd::Failed),
             timeout: timing.request_timeout(spec.lease),
             holder: spec.holder.clone(),
-            patience: self.patience_to_leave(acquisition, timing),
+            patience: self.patience_to_leave(acquisition),
         }
     }
 }

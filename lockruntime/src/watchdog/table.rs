@@ -1,7 +1,8 @@
 //! All acquisitions of one manager, with their timers and queues. Callers and the watchdog's thread share this table.
 //!
-//! It has one mutex. An uncontended call locks it twice: when it enters, and at its end. Never wait for an acquisition's mutex while this one
-//! is locked.
+//! It has one mutex, which an uncontended call locks twice: when it enters, and at its end. A step
+//! locks it while it holds its acquisition's mutex, so never wait for one of those while this one
+//! is locked (invariant 15 of `acquisition`).
 //!
 //! The table also keeps three rules that concern several acquisitions:
 //!
@@ -13,6 +14,7 @@
 use std::cmp::Reverse;
 use std::collections::hash_map::Entry;
 use std::collections::{BinaryHeap, HashMap, HashSet, VecDeque};
+use std::hash::BuildHasherDefault;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -27,7 +29,7 @@ use crate::os::clock::Moment;
 use crate::os::identity::ProcessFlag;
 use crate::os::mutex::{lock, try_lock};
 use crate::timing::Timing;
-use crate::token::{ByToken, OwnerToken};
+use crate::token::{ByToken, OwnerToken, SecondHalf};
 
 /// Fewer timers than this aren't worth a search.
 const LEAST_TIMERS: usize = 4_096;
@@ -86,8 +88,8 @@ pub(super) enum TableState {
 /// of a cancelled call before it (invariant 9 of `acquisition`).
 #[derive(Default)]
 struct Gate {
-    /// 1 for each ticket that is being released. -1 for a moment if the effects of two steps arrive in the wrong order.
-    releasing: ByToken<i8>,
+    /// The tickets that are being released.
+    releasing: HashSet<OwnerToken, BuildHasherDefault<SecondHalf>>,
     /// In the order of their arrival. A call only waits for the releases before it, because there may always be later ones.
     entries: VecDeque<GateEntry>,
 }
@@ -193,17 +195,16 @@ impl TableInner {
     ) -> Vec<Arc<Acquisition>> {
         let (record, ticket) = (&acquisition.spec.record, acquisition.ticket);
         let gate = self.gates.entry(Arc::clone(record)).or_default();
-        let count = gate.releasing.entry(ticket).or_default();
-        *count += if blocks_key { 1 } else { -1 };
-        if *count == 0 {
-            gate.releasing.remove(&ticket);
-        } else if *count > 0 {
+        if blocks_key {
+            gate.releasing.insert(ticket);
             gate.entries.push_back(GateEntry::Release(ticket));
+        } else {
+            gate.releasing.remove(&ticket);
         }
         let mut started = Vec::new();
         while let Some(first) = gate.entries.front() {
             match first {
-                GateEntry::Release(ticket) if gate.releasing.contains_key(ticket) => break,
+                GateEntry::Release(ticket) if gate.releasing.contains(ticket) => break,
                 GateEntry::Release(_) => {}
                 GateEntry::Call(call) => started.push(Arc::clone(call)),
             }
@@ -217,35 +218,31 @@ impl TableInner {
 }
 
 impl Table {
-    /// Adds a call, and its timer if it has one.
+    /// Adds a call, and its timer if it has one. Also returns whether to wake the watchdog's thread.
     pub(super) fn enter(
         &self,
         acquisition: &Arc<Acquisition>,
         timer: Option<Moment>,
-    ) -> (Admission, Changed) {
-        let mut changed = Changed::default();
+    ) -> (Admission, bool) {
         let mut inner = lock(&self.inner);
         if inner.state != TableState::Open
             && (inner.state != TableState::ShuttingDown || !acquisition.spec.inner)
         {
-            return (Admission::Refused(inner.state), changed);
+            return (Admission::Refused(inner.state), false);
         }
         let ticket = acquisition.ticket;
         inner.acquisitions.insert(ticket, Arc::clone(acquisition));
-        if let Some(due) = timer {
-            changed.wakes_thread = inner.set_timer(due, ticket);
-        }
+        let wakes_thread = timer.is_some_and(|due| inner.set_timer(due, ticket));
         if HOLDS_BACK_CALLS.is_set() {
-            return (Admission::HeldBack, changed);
+            return (Admission::HeldBack, wakes_thread);
         }
         if !inner.gates.is_empty()
             && let Some(gate) = inner.gates.get_mut(&acquisition.spec.record)
-            && !gate.entries.is_empty()
         {
             (gate.entries).push_back(GateEntry::Call(Arc::clone(acquisition)));
-            return (Admission::Waits, changed);
+            return (Admission::Waits, wakes_thread);
         }
-        (Admission::Starts, changed)
+        (Admission::Starts, wakes_thread)
     }
 
     /// Decides whether to release a lock that the backend has handed to a ticket without a call in
@@ -264,7 +261,7 @@ impl Table {
         is_adopted
     }
 
-    /// Applies the effects of a step.
+    /// Applies the effects of a step, whose acquisition must still be locked.
     pub(super) fn apply(
         &self,
         acquisition: &Arc<Acquisition>,
@@ -277,8 +274,7 @@ impl Table {
             || effects.blocks_key.is_some()
             || effects.missed
             || effects.result.is_some()
-            || effects.delivers
-            || effects.done;
+            || effects.delivers;
         if !table_changes {
             return changed;
         }
@@ -306,33 +302,38 @@ impl Table {
             inner.blocked.insert(runtime);
             self.any_blocked.store(true, Ordering::Relaxed);
         }
-        let record = &acquisition.spec.record;
-        // the effects of a later step may have ended the acquisition already
-        if effects.delivers && inner.acquisitions.contains_key(&acquisition.ticket) {
-            (inner.deliveries).insert(Arc::clone(record), Arc::clone(acquisition));
+        if effects.delivers {
+            let record = Arc::clone(&acquisition.spec.record);
+            inner.deliveries.insert(record, Arc::clone(acquisition));
         }
-        if effects.done {
-            if acquisition.spec.once.is_some()
-                && let Entry::Occupied(last) = inner.deliveries.entry(Arc::clone(record))
-                && last.get().ticket == acquisition.ticket
-            {
-                last.remove();
-            }
-            inner.acquisitions.remove(&acquisition.ticket);
-            if effects.may_stay_queued {
-                inner.withdrawn.insert(acquisition.ticket);
-            }
-            if inner.acquisitions.is_empty() {
-                inner.timers.clear();
-                // a runtime that has ended would stay there forever
-                inner.blocked.clear();
-                // a shutdown waits for this
-                changed.wakes_thread |= inner.state != TableState::Open;
-            }
-        } else if let Some(due) = effects.timer {
+        if let Some(due) = effects.timer {
             changed.wakes_thread |= inner.set_timer(due, acquisition.ticket);
         }
         changed
+    }
+
+    /// Removes a call after its last step. Returns whether to wake the watchdog's thread, because a
+    /// shutdown waits for this.
+    pub(super) fn remove(&self, acquisition: &Acquisition, effects: &Effects) -> bool {
+        let mut inner = lock(&self.inner);
+        if acquisition.spec.once.is_some()
+            && let Entry::Occupied(last) =
+                inner.deliveries.entry(Arc::clone(&acquisition.spec.record))
+            && last.get().ticket == acquisition.ticket
+        {
+            last.remove();
+        }
+        inner.acquisitions.remove(&acquisition.ticket);
+        if effects.may_stay_queued {
+            inner.withdrawn.insert(acquisition.ticket);
+        }
+        if !inner.acquisitions.is_empty() {
+            return false;
+        }
+        inner.timers.clear();
+        // a runtime that has ended would stay there forever
+        inner.blocked.clear();
+        inner.state != TableState::Open
     }
 
     /// For a call with `once`: the result of its key, if another call of this manager still has to store it.
@@ -521,34 +522,14 @@ mod tests {
 
     #[test]
     fn the_last_call_of_a_shutdown_wakes_the_thread() {
-        let (table, timing) = (Table::default(), Timing::default());
+        let table = Table::default();
         let calls = [new_call(), new_call()];
         for call in &calls {
-            drop(table.enter(call, None));
+            table.enter(call, None);
         }
         table.close(TableState::ShuttingDown);
-        let wakes = calls.map(|call| {
-            let mut effects = Effects::default();
-            effects.done = true;
-            table
-                .apply(&call, &effects, (Moment::ZERO, &timing))
-                .wakes_thread
-        });
+        let wakes = calls.map(|call| table.remove(&call, &Effects::default()));
         assert_eq!(wakes, [false, true]);
-    }
-
-    /// A caller leaves, and the thread applies the effects of the reply before the caller applies those of leaving.
-    #[test]
-    fn a_gate_opens_in_either_order() {
-        let (table, timing) = (Table::default(), Timing::default());
-        let left = new_call();
-        for blocks_key in [false, true] {
-            let mut effects = Effects::default();
-            effects.blocks_key = Some(blocks_key);
-            drop(table.apply(&left, &effects, (Moment::ZERO, &timing)));
-            let (entered, _) = table.enter(&new_call(), None);
-            assert_eq!(entered, Admission::Starts, "{blocks_key}");
-        }
     }
 
     /// If calls time out all the time, there is always one that is leaving.

@@ -220,7 +220,7 @@ impl Step<'_> {
             self.effects.event = Some(PendingEvent::Waiting { rank, joined });
         }
         // the ticket has probably had the lock, and its lease was over before this request arrived
-        let lost_its_place = before.is_some() && self.state.listed != Some(number);
+        let lost_its_place = before.is_some() && self.place_before != Some(number);
         if lost_its_place && self.acquisition.spec.lease < self.timing.round_trip {
             self.count_late_grant(sent);
         }
@@ -423,8 +423,8 @@ impl Step<'_> {
         self.state.refusal = Some(Box::new(error));
         self.wake();
         self.clean_up(Cleanup::Withdraw);
-        if let Phase::Leaving(_) = self.state.phase {
-            self.block_key(true);
+        if let Phase::Leaving(leaving) = &mut self.state.phase {
+            leaving.blocks_key = true;
         }
     }
 }

@@ -23,7 +23,8 @@ const MOST_OLD_CONFIRMATIONS: u8 = 3;
 const REPLY_JITTER: Duration = Duration::from_millis(100);
 
 impl Step<'_> {
-    pub(in crate::acquisition) fn poll_acquire(&mut self, waker: &Waker) -> Poll<AcquirePoll> {
+    /// Checks whether the lock was acquired, and begins to hold it.
+    pub(crate) fn poll_acquire(&mut self, waker: &Waker) -> Poll<AcquirePoll> {
         // don't wake the task that is being polled
         self.effects.wake = None;
         if let Phase::Granted { lease, .. } = self.state.phase {
@@ -56,7 +57,7 @@ impl Step<'_> {
         if let Phase::Leaving(leaving) = &mut self.state.phase {
             (leaving.unused, leaving.reported) = (true, true);
             // the caller tries again, and must not find its own lock
-            self.block_key(true);
+            leaving.blocks_key = true;
         }
         self.advance(false);
     }

@@ -1,6 +1,6 @@
 //! The steps into and out of `Leaving`: the release or withdrawal, and its replies.
 
-use super::{Phase, Step};
+use super::{Phase, State, Step};
 use crate::acquisition::ReleaseOutcome;
 use crate::acquisition::delivery::Delivery;
 use crate::acquisition::effects::PendingEvent;
@@ -51,7 +51,7 @@ impl Step<'_> {
                     // the release began in the background, and now a caller waits for it
                     leaving.awaited_until = leaving.awaited_until.or(awaited_until);
                 } else if leaving.outcome.is_none() {
-                    self.block_key(true);
+                    leaving.blocks_key = true;
                 }
                 return;
             }
@@ -73,13 +73,11 @@ impl Step<'_> {
             leaving.awaited_until = awaited_until;
             leaving.held = held;
             leaving.dropped = !awaited;
+            leaving.blocks_key = !awaited;
             leaving.reported = lost;
             leaving.may_expire = is_at_limit;
             if may_keep && self.state.works_since > Moment::ZERO && keep_until > now {
                 leaving.keep_until(keep_until, self.timing.request_timeout(spec.lease));
-            }
-            if !awaited {
-                self.block_key(true);
             }
         }
     }
@@ -143,14 +141,6 @@ impl Step<'_> {
         self.state.phase = Phase::Leaving(leaving);
     }
 
-    pub(super) fn block_key(&mut self, blocks_key: bool) {
-        if self.state.blocks_key != blocks_key {
-            self.state.blocks_key = blocks_key;
-            // two changes in one step cancel each other
-            self.effects.blocks_key = self.effects.blocks_key.is_none().then_some(blocks_key);
-        }
-    }
-
     pub(super) fn finish(&mut self, outcome: ReleaseOutcome) {
         // A confirmed withdrawal counts too, because a delayed acquire or a failover can undo it.
         self.effects.may_stay_queued = if let Phase::Leaving(leaving) = &self.state.phase {
@@ -161,7 +151,6 @@ impl Step<'_> {
         self.state.phase = Phase::Done(outcome);
         self.effects.done = true;
         self.effects.changed = true;
-        self.block_key(false);
     }
 
     /// Stops repeating a release or withdrawal that the backend hasn't confirmed.
@@ -186,7 +175,6 @@ impl Step<'_> {
                 leaving.mark_kept();
                 leaving.outcome = Some(ReleaseOutcome::Released);
                 self.effects.changed = true;
-                self.block_key(false);
                 if self.state.shutting_down {
                     self.shut_down();
                 }
@@ -236,7 +224,6 @@ impl Step<'_> {
                 } else if !std::mem::replace(&mut leaving.reported, true) {
                     self.effects.event = Some(PendingEvent::ReleaseFailed(Box::new(error)));
                 }
-                self.block_key(false);
             }
         }
     }
@@ -260,10 +247,7 @@ impl Step<'_> {
                     ReleaseOutcome::NotHeld
                 });
             }
-            Err(error) => {
-                leaving.failed(self.now, lease, &error);
-                self.block_key(false);
-            }
+            Err(error) => leaving.failed(self.now, lease, &error),
         }
     }
 
@@ -288,13 +272,13 @@ impl Step<'_> {
         let expires = self.now + lease + self.timing.request_timeout(lease);
         leaving.settle(self.state.in_doubt.next.max(self.now), expires);
         self.effects.changed = true;
-        self.block_key(false);
     }
+}
 
-    /// The limits of a release or withdrawal that is sent now.
-    pub(in crate::acquisition) fn patience_to_leave(&self) -> Patience {
-        let mut reply_by = self.now + self.acquisition.spec.lease;
-        if let Phase::Leaving(leaving) = &self.state.phase {
+impl State {
+    /// The limits of a release or withdrawal whose reply is useful until `reply_by`.
+    pub(in crate::acquisition) fn patience_to_leave(&self, mut reply_by: Moment) -> Patience {
+        if let Phase::Leaving(leaving) = &self.phase {
             reply_by = reply_by.min(leaving.gives_up());
         }
         Patience {

@@ -117,8 +117,6 @@ pub(super) struct State {
     /// How often enough was left, but the confirmation was old.
     old_confirmations: u8,
     rank: Option<u64>,
-    /// The ticket's number in the table of queues.
-    listed: Option<u64>,
     /// The ticket may be in the queue although it had the lock: a late request has added it again,
     /// or a failover has lost its handoff.
     requeued: bool,
@@ -137,8 +135,6 @@ pub(super) struct State {
     release_error: Option<Box<BackendError>>,
     /// A release that no caller awaits has found the lock gone.
     has_found_loss: bool,
-    /// Calls for the same key wait until this one has released its lock (invariant 9).
-    blocks_key: bool,
     shutting_down: bool,
     reports: Reports,
     pub(super) long_wait: LongWait,
@@ -160,7 +156,6 @@ impl State {
             late_grants: 0,
             old_confirmations: 0,
             rank: None,
-            listed: None,
             requeued: false,
             refusal: None,
             missed: false,
@@ -171,7 +166,6 @@ impl State {
             renewed_until: Moment::ZERO,
             release_error: None,
             has_found_loss: false,
-            blocks_key: false,
             shutting_down: false,
             reports: Reports::default(),
             long_wait: LongWait::Off,
@@ -232,7 +226,19 @@ impl State {
     }
 
     pub(super) fn is_queued(&self) -> bool {
-        matches!(self.phase, Phase::Queued { .. })
+        self.place().is_some()
+    }
+
+    /// The ticket's number in the table of queues.
+    fn place(&self) -> Option<u64> {
+        let Phase::Queued { number } = self.phase else {
+            return None;
+        };
+        Some(number)
+    }
+
+    fn blocks_key(&self) -> bool {
+        matches!(&self.phase, Phase::Leaving(leaving) if leaving.blocks_key)
     }
 
     pub(super) fn is_in_held(&self) -> bool {
@@ -365,12 +371,15 @@ impl State {
 }
 
 /// One step: its input, the state, and the effects.
-pub(super) struct Step<'a> {
+pub(crate) struct Step<'a> {
     acquisition: &'a Acquisition,
     state: &'a mut State,
     now: Moment,
     timing: &'a Timing,
-    effects: Effects,
+    effects: &'a mut Effects,
+    /// The ticket's place before this step, and whether it blocked its key. The table has both.
+    place_before: Option<u64>,
+    blocked_key_before: bool,
     /// If the ticket has joined a queue: when the request was sent, its rank, and the rest of the holder's lease.
     joined: Option<(Moment, u64, Duration)>,
 }
@@ -379,20 +388,22 @@ impl<'a> Step<'a> {
     pub(super) fn new(
         acquisition: &'a Acquisition,
         state: &'a mut State,
-        now: Moment,
-        timing: &'a Timing,
+        (now, timing): (Moment, &'a Timing),
+        effects: &'a mut Effects,
     ) -> Self {
         Self {
             acquisition,
+            place_before: state.place(),
+            blocked_key_before: state.blocks_key(),
             state,
             now,
             timing,
-            effects: Effects::default(),
+            effects,
             joined: None,
         }
     }
 
-    pub(super) fn take(&mut self, input: Input) {
+    pub(crate) fn take(&mut self, input: Input) {
         let now = self.now;
         match input {
             Input::Started { last } => self.start(last),
@@ -478,17 +489,17 @@ impl<'a> Step<'a> {
         self.advance(false);
     }
 
-    pub(super) fn end(mut self) -> Effects {
-        let number = match self.state.phase {
-            Phase::Queued { number } => Some(number),
-            Phase::Acquiring { .. }
-            | Phase::Granted { .. }
-            | Phase::Held { .. }
-            | Phase::Lost { .. }
-            | Phase::Leaving(_)
-            | Phase::Done(_) => None,
-        };
-        let before = std::mem::replace(&mut self.state.listed, number);
+    /// Whether the step asks for this request. If so, the caller has to send it itself.
+    pub(crate) fn claim_request(&mut self, request: Request) -> bool {
+        self.effects.request.take_if(|it| *it == request).is_some()
+    }
+
+    /// Completes the effects with what the step has changed for the table.
+    pub(crate) fn end(self) -> &'a Effects {
+        let blocks_key = self.state.blocks_key();
+        self.effects.blocks_key = (blocks_key != self.blocked_key_before).then_some(blocks_key);
+        let before = self.place_before;
+        let number = self.state.place();
         self.effects.queue = match (number, self.joined) {
             (Some(number), Some((sent, rank, left))) => Some(QueueChange::Joined {
                 number,

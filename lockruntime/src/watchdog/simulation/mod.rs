@@ -223,6 +223,9 @@ impl World {
         let (process, timing) = (self.process_of(acquisition), timing());
         let table = &self.processes[process].table;
         let changed = table.apply(acquisition, &effects, (self.now, &timing));
+        if effects.done {
+            table.remove(acquisition, &effects);
+        }
         for (acquisition, input) in changed.others {
             self.step(&acquisition, input);
         }
@@ -610,7 +613,8 @@ impl World {
                     let time = ms(self.rng.random_range(0..2 * LEASE));
                     self.callers[caller].blocked_until = now + time;
                 }
-                let (turn, effects) = acquisition.poll_acquire(None, now, &timing(), Waker::noop());
+                let (turn, effects) = acquisition
+                    .step_with((now, &timing()), |step| step.poll_acquire(Waker::noop()));
                 self.perform(&acquisition, effects, Sender::Watchdog);
                 match turn {
                     Poll::Pending => {}
@@ -722,8 +726,7 @@ impl World {
         let cancels_at = cancels.then(|| now + ms(self.rng.random_range(0..150)));
         let slot = &mut self.callers[caller];
         (slot.acquisition, slot.cancels_at) = (Some(Arc::clone(&acquisition)), cancels_at);
-        let (entered, changed) = self.processes[process].table.enter(&acquisition, timer);
-        debug_assert!(changed.others.is_empty());
+        let (entered, _) = self.processes[process].table.enter(&acquisition, timer);
         match entered {
             Admission::Starts => {}
             Admission::Waits | Admission::HeldBack => return,

@@ -17,8 +17,9 @@ use std::time::Duration;
 use futures_util::stream::{FuturesUnordered, StreamExt};
 use tokio::sync::{mpsc, oneshot};
 
-use super::exit::{self, Registration};
+use super::exit::Registration;
 use super::shared::Shared;
+use super::step::Stepper;
 use super::table::TableState;
 use crate::acquisition::{Acquisition, Input, Request};
 use crate::backend::{
@@ -279,22 +280,6 @@ impl Thread {
         self.step(acquisition, input);
     }
 
-    fn step(&mut self, acquisition: &Arc<Acquisition>, input: Input) {
-        let now = clock::now();
-        let mut effects = acquisition.step(input, now, &self.shared.timing(acquisition));
-        if effects.blocks_key == Some(true) {
-            exit::note_background_release(&self.shared);
-        }
-        // no need to wake the thread: this is the thread
-        let table = self.shared.apply(acquisition, &mut effects, now);
-        for (acquisition, input) in table.others {
-            self.step(&acquisition, input);
-        }
-        if let Some(request) = effects.request {
-            self.send(acquisition, request, now);
-        }
-    }
-
     fn step_all(&mut self, input: impl Fn() -> Input) {
         for acquisition in self.shared.table.all() {
             self.step(&acquisition, input());
@@ -351,17 +336,28 @@ impl Thread {
     }
 }
 
+impl Stepper for Thread {
+    fn shared(&self) -> &Shared {
+        &self.shared
+    }
+
+    /// It looks at the table before it sleeps again.
+    fn wake_thread(&self) {}
+
+    fn send(&mut self, acquisition: &Arc<Acquisition>, request: Request, sent: Moment) {
+        // After a panic, the backend could panic again, which would abort the process.
+        if !std::thread::panicking() {
+            self.send_request(acquisition, request, sent);
+        }
+    }
+}
+
 impl Drop for Thread {
     /// After a panic, ends all calls, because they would wait for this thread forever. After a normal end there are none.
     fn drop(&mut self) {
         self.shared.table.close(TableState::Ended);
         self.inbox.close();
-        let now = clock::now();
-        for acquisition in self.shared.table.all() {
-            let mut effects =
-                acquisition.step(Input::WatchdogEnded, now, &self.shared.timing(&acquisition));
-            drop(self.shared.apply(&acquisition, &mut effects, now));
-        }
+        self.step_all(|| Input::WatchdogEnded);
     }
 }
 

@@ -17,7 +17,12 @@ use crate::stored::LARGE_RESULT;
 const BATCH: usize = 500;
 
 impl Thread {
-    pub(super) fn send(&mut self, acquisition: &Arc<Acquisition>, request: Request, sent: Moment) {
+    pub(super) fn send_request(
+        &mut self,
+        acquisition: &Arc<Acquisition>,
+        request: Request,
+        sent: Moment,
+    ) {
         let (backend, shared) = (Arc::clone(&self.backend), Arc::clone(&self.shared));
         let acquisition = Arc::clone(acquisition);
         let (part, lease) = (
@@ -116,7 +121,7 @@ impl Thread {
                 let call = || {
                     let mut request = shared.release_request(&acquisition, keep, &timing);
                     request.timeout += transfer;
-                    request.patience = shared.patience_to_leave(&acquisition, &timing);
+                    request.patience = shared.patience_to_leave(&acquisition);
                     backend.release(request)
                 };
                 let limits = (timing.request_timeout(lease) + transfer, lease);
