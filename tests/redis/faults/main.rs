@@ -43,6 +43,7 @@ mod several_keys;
 mod shutdown;
 mod silent_connections;
 mod slow_server;
+mod step_order;
 mod sweep_verdict;
 mod unpolled_waiter;
 mod whole_lease;
