@@ -108,7 +108,7 @@ use std::time::Duration;
 use tokio::runtime::Id;
 use tokio::sync::Notify;
 
-use crate::backend::Patience;
+use crate::backend::{Patience, ReleaseRequest};
 use crate::error::{BackendError, LockError, LossReason};
 use crate::options::Mode;
 use crate::os::clock::Moment;
@@ -368,10 +368,6 @@ impl Acquisition {
         try_lock(&self.state).map_or(ExitState::HIDDEN, |state| state.exit_state())
     }
 
-    pub(crate) fn was_queued(&self) -> bool {
-        lock(&self.state).was_queued()
-    }
-
     /// Whether the next acquire request may find that this ticket has the lock: after a lost handoff message, or a lost reply.
     pub(crate) fn may_have_lock(&self) -> bool {
         lock(&self.state).may_have_lock()
@@ -383,25 +379,42 @@ impl Acquisition {
         (self.spec.max_waiters).filter(|_| !lock(&self.state).was_queued())
     }
 
-    /// The result of `once` for a release at `now`. The second release, after `min_hold`, has none: the first one has stored the result,
-    /// and somebody may have deleted it on purpose since then.
+    /// The result of `once` for a release at `now`.
     pub(crate) fn result_to_store(&self, now: Moment) -> Option<StoredResult> {
-        let once = self.spec.once.as_ref()?;
-        let state = lock(&self.state);
-        if !state.was_held() || state.is_kept() {
-            None
-        } else if state.omits_value() {
-            Some(once.result_without_value(now))
-        } else {
-            once.result(now)
-        }
+        self.spec.once.as_ref()?;
+        lock(&self.state).result_to_store(&self.spec, now)
     }
 
-    /// When the result was first sent, if a release at `now` repeats that within the lease. Until
-    /// then, a ticket without its lock has stored its result. Later, it may only have lost the lock.
-    pub(crate) fn first_store(&self, now: Moment) -> Option<Moment> {
-        self.spec.once.as_ref()?;
-        lock(&self.state).first_release(now)
+    /// Builds the release that the step at `step` has asked for, for whoever sends it at `now`.
+    /// Returns `None` if the reply to an earlier request has made it unnecessary.
+    pub(crate) fn release_request(
+        &self,
+        keep: Option<Duration>,
+        step: Moment,
+        (now, timing): (Moment, &Timing),
+    ) -> Option<ReleaseRequest> {
+        let spec = &self.spec;
+        let state = lock(&self.state);
+        if !state.awaits(step) {
+            return None;
+        }
+        let attempt = state.mark_end(spec);
+        Some(ReleaseRequest {
+            record: Arc::clone(&spec.record),
+            ticket: self.ticket,
+            sharing: spec.sharing,
+            keep,
+            result: state.result_to_store(spec, now),
+            date: state.date_store(now),
+            attempt,
+            label: match &spec.once {
+                Some(once) if attempt == Some(AttemptEnd::Interrupted) => once.kept_label(),
+                Some(_) | None => MarkLabel::default(),
+            },
+            queued_as: state.was_queued().then(|| spec.holder.clone().into()),
+            timeout: timing.request_timeout(spec.lease),
+            patience: Patience::default(),
+        })
     }
 
     /// Whether this call's result will probably be large. That goes through the watchdog, and a
@@ -443,11 +456,9 @@ impl Acquisition {
         }
     }
 
-    /// What a release or withdrawal tells the storage about the mark. As with the result, the second release says nothing.
+    /// What a release or withdrawal tells the storage about the mark.
     pub(crate) fn attempt_end(&self) -> Option<AttemptEnd> {
-        self.mark()?;
-        let state = lock(&self.state);
-        state.attempt_end(&self.spec).filter(|_| !state.is_kept())
+        lock(&self.state).mark_end(&self.spec)
     }
 
     /// The result of the release. `None` while the caller still has to wait for it.

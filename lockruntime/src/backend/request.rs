@@ -204,13 +204,31 @@ pub struct ReleaseRequest {
         reason = "only optional backends read it"
     )]
     pub(crate) queued_as: Option<Box<Holder>>,
-    /// If this repeats a request that may have stored the result: when that was sent.
+    /// The date of `result`, if a manager has made this request.
     #[allow(
         dead_code,
         clippy::allow_attributes,
         reason = "only optional backends read it"
     )]
-    pub(crate) first_sent: Option<Moment>,
+    pub(crate) date: Option<StoreDate>,
+}
+
+/// What tells a repeated result that was forgotten from that of a later call. The acquisition sets
+/// it, and no sender takes a time of its own, because a reply can be read arbitrarily late.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[allow(
+    dead_code,
+    clippy::allow_attributes,
+    reason = "only optional backends read it"
+)]
+pub(crate) struct StoreDate {
+    /// The fencing token, plus the microseconds for which the lock was held. On Redis, this is a
+    /// time of the server's clock between the grant and the store.
+    pub(crate) micros: u64,
+    /// The moment from which the request's times to keep count.
+    pub(crate) counts_from: Moment,
+    /// Whether a ticket without its mark has stored this result before.
+    pub(crate) is_repeated: bool,
 }
 
 impl ReleaseRequest {
@@ -226,7 +244,7 @@ impl ReleaseRequest {
             attempt: None,
             label: acquire.label.clone(),
             queued_as: None,
-            first_sent: None,
+            date: None,
             timeout: acquire.valid,
             patience: Patience::default(),
         }

@@ -191,8 +191,10 @@ impl Watchdog {
                 step.take(Input::Left { awaited, direct });
                 direct && step.claim_request(Request::DIRECT_RELEASE)
             });
-        if is_direct && let Some(connection) = connection {
-            let release = shared.release_request(acquisition, None, &timing);
+        if is_direct
+            && let Some(connection) = connection
+            && let Some(release) = acquisition.release_request(None, now, (now, &timing))
+        {
             let mut request = DirectRequest {
                 watchdog: self,
                 acquisition: Arc::clone(acquisition),

@@ -12,8 +12,8 @@ use super::table::Table;
 use super::window::Windows;
 use crate::acquisition::{Acquisition, CallSpec, Input, ManagerContext};
 use crate::backend::{
-    AcquireRequest, AttemptEnd, Backend, CallerConnection, CallerConnections, MarkLabel, Patience,
-    ReleaseRequest, WithdrawRequest,
+    AcquireRequest, AttemptEnd, Backend, CallerConnection, CallerConnections, Patience,
+    WithdrawRequest,
 };
 use crate::os::clock::{self, Moment};
 use crate::timing::Timing;
@@ -228,32 +228,6 @@ impl Shared {
             holder: spec.holder.clone(),
             patience,
             large_result: acquisition.large_result.get().copied(),
-        }
-    }
-
-    pub(super) fn release_request(
-        &self,
-        acquisition: &Acquisition,
-        keep: Option<Duration>,
-        timing: &Timing,
-    ) -> ReleaseRequest {
-        let spec = &acquisition.spec;
-        let (attempt, now) = (acquisition.attempt_end(), clock::now());
-        ReleaseRequest {
-            record: Arc::clone(&spec.record),
-            ticket: acquisition.ticket,
-            sharing: spec.sharing,
-            keep,
-            result: acquisition.result_to_store(now),
-            attempt,
-            label: match &spec.once {
-                Some(once) if attempt == Some(AttemptEnd::Interrupted) => once.kept_label(),
-                Some(_) | None => MarkLabel::default(),
-            },
-            first_sent: acquisition.first_store(now),
-            queued_as: acquisition.was_queued().then(|| spec.holder.clone().into()),
-            timeout: timing.request_timeout(spec.lease),
-            patience: Patience::default(),
         }
     }
 

@@ -183,21 +183,22 @@ impl Window {
     }
 
     /// Sends a request when there is a permit, see [`enter`](Self::enter). Returns when it was sent, or `due` if it wasn't, and the reply.
+    /// Returns `None` if `call` has nothing to send any more.
     pub(super) async fn send<T>(
         &self,
         record: &Arc<str>,
         due: Moment,
         (limit, lease): (Duration, Duration),
-        call: impl FnOnce() -> BoxFuture<Result<T, BackendError>>,
-    ) -> (Moment, Result<T, BackendError>) {
+        call: impl FnOnce() -> Option<BoxFuture<Result<T, BackendError>>>,
+    ) -> Option<(Moment, Result<T, BackendError>)> {
         match self.enter(record, limit, lease).await {
             Ok(_permit) => {
                 let sent = clock::now();
-                let reply = call().await;
+                let reply = call()?.await;
                 self.count(reply.is_ok());
-                (sent, reply)
+                Some((sent, reply))
             }
-            Err(error) => (due, Err(error)),
+            Err(error) => Some((due, Err(error))),
         }
     }
 

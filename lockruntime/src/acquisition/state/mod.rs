@@ -22,10 +22,10 @@ use super::{
 };
 use crate::acquisition::lease::Lease;
 use crate::acquisition::long_wait::LongWait;
-use crate::backend::{BackendError, BackendErrorKind};
+use crate::backend::{BackendError, BackendErrorKind, StoreDate};
 use crate::error::{LockError, LossReason};
 use crate::os::clock::Moment;
-use crate::stored::AttemptEnd;
+use crate::stored::{AttemptEnd, StoredResult};
 use crate::telemetry::Stuck;
 use crate::timing::Timing;
 use crate::token::FencingToken;
@@ -274,13 +274,6 @@ impl State {
         }
     }
 
-    pub(super) fn first_release(&self, now: Moment) -> Option<Moment> {
-        let Phase::Leaving(leaving) = &self.phase else {
-            return None;
-        };
-        (leaving.repeated && now < leaving.deadline).then(|| self.held_since + leaving.held)
-    }
-
     pub(super) fn may_have_lock(&self) -> bool {
         self.stored
     }
@@ -289,13 +282,13 @@ impl State {
         self.rank.is_some()
     }
 
-    pub(super) fn was_held(&self) -> bool {
+    fn was_held(&self) -> bool {
         self.held_since > Moment::ZERO
     }
 
     /// With `once`: how this ticket's attempt has ended. A ticket whose caller wasn't polled in time has made none, even if the next ticket
     /// of its call has.
-    pub(super) fn attempt_end(&self, spec: &CallSpec) -> Option<AttemptEnd> {
+    fn attempt_end(&self, spec: &CallSpec) -> Option<AttemptEnd> {
         let once = spec.once.as_ref()?;
         Some(if self.was_held() {
             once.end()
@@ -304,8 +297,49 @@ impl State {
         })
     }
 
-    pub(super) fn is_kept(&self) -> bool {
+    /// What a release or withdrawal says about the mark. As with the result, the second release
+    /// says nothing.
+    pub(super) fn mark_end(&self, spec: &CallSpec) -> Option<AttemptEnd> {
+        if !spec.marks || self.is_kept() {
+            return None;
+        }
+        self.attempt_end(spec)
+    }
+
+    fn is_kept(&self) -> bool {
         matches!(&self.phase, Phase::Leaving(leaving) if leaving.keeps())
+    }
+
+    /// The result of `once` for a release at `now`. The second release, after `min_hold`, has none,
+    /// because somebody may have deleted it on purpose since the first.
+    pub(super) fn result_to_store(&self, spec: &CallSpec, now: Moment) -> Option<StoredResult> {
+        let once = spec.once.as_ref()?;
+        if !self.was_held() || self.is_kept() {
+            None
+        } else if self.omits_value() {
+            Some(once.result_without_value(now))
+        } else {
+            once.result(now)
+        }
+    }
+
+    /// The date of that result, which is the end of its function. After the lease, a ticket may lack
+    /// its mark although it has never stored anything, so each request then counts as the first.
+    pub(super) fn date_store(&self, now: Moment) -> Option<StoreDate> {
+        let Phase::Leaving(leaving) = &self.phase else {
+            return None;
+        };
+        let token = leaving.delivery.as_ref()?.token.get();
+        let (held, is_repeated) = if now < leaving.deadline {
+            (leaving.held, leaving.repeated)
+        } else {
+            (now.since(self.held_since), false)
+        };
+        Some(StoreDate {
+            micros: token.saturating_add(held.as_micros().try_into().unwrap_or(u64::MAX)),
+            counts_from: now,
+            is_repeated,
+        })
     }
 
     /// When the function ended, if the storage hasn't confirmed its result yet.
@@ -317,7 +351,7 @@ impl State {
     }
 
     /// Whether the release goes without the value, because the storage doesn't take it.
-    pub(super) fn omits_value(&self) -> bool {
+    fn omits_value(&self) -> bool {
         let omits =
             |leaving: &Leaving| leaving.delivery.as_ref().is_some_and(Delivery::omits_value);
         matches!(&self.phase, Phase::Leaving(leaving) if omits(leaving))

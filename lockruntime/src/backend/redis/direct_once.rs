@@ -79,7 +79,7 @@ impl RedisCallerConnection {
     ) -> Result<Released, Repeat> {
         let write = |command: &mut Cmd| {
             self.write_once_keys(&request.record, command);
-            once::store_arguments(&request, None, 0, command);
+            once::store_arguments(&request, 0, command);
         };
         let script = &self.shared.scripts.store_directly;
         let (reply, main) = self.send_once(script, true, write).await?;

@@ -10,7 +10,7 @@ use tokio::sync::SemaphorePermit;
 use super::connect::Connection;
 use super::{NoReply, RedisShared, arguments, keys, label, reply};
 use crate::backend::{AcquireRequest, AttemptEnd, BackendError, ReleaseRequest};
-use crate::os::clock::{self, Moment, millis_up};
+use crate::os::clock::millis_up;
 use crate::stored::LARGE_RESULT;
 
 /// How many bytes of large results may be on their way at once; a larger one goes alone. Redis closes a connection with a subscription if
@@ -36,20 +36,14 @@ pub(super) fn acquire_arguments(request: &AcquireRequest, command: &mut Cmd) {
     command.write_arg(&label::write(&request.label));
 }
 
-/// The arguments of `store.lua`. `confirmed`: when a master confirmed this release, if it is repeated.
-pub(super) fn store_arguments(
-    request: &ReleaseRequest,
-    confirmed: Option<Moment>,
-    searched: u64,
-    command: &mut Cmd,
-) {
+/// The arguments of `store.lua`.
+pub(super) fn store_arguments(request: &ReleaseRequest, searched: u64, command: &mut Cmd) {
     arguments::release(request, command);
-    match (request.attempt, request.first_sent.or(confirmed)) {
-        (Some(AttemptEnd::Succeeded), None) => command.write_arg(b"succeeded"),
-        (Some(AttemptEnd::Succeeded), Some(stored)) => {
-            let age = clock::now().since(stored).as_millis();
-            command.write_arg_fmt(format_args!("repeated {age}"));
+    match (request.attempt, request.date) {
+        (Some(AttemptEnd::Succeeded), Some(date)) if date.is_repeated => {
+            command.write_arg_fmt(format_args!("repeated {}", date.micros / 1_000));
         }
+        (Some(AttemptEnd::Succeeded), _) => command.write_arg(b"succeeded"),
         (Some(AttemptEnd::Failed), _) => command.write_arg(b"failed"),
         (Some(AttemptEnd::Interrupted), _) => {
             command.write_arg(&[&b"interrupted "[..], &label::write(&request.label)].concat());
@@ -129,7 +123,6 @@ impl RedisShared {
     pub(super) async fn end_attempt(
         &self,
         request: &ReleaseRequest,
-        confirmed: Option<Moment>,
     ) -> Result<(Arc<Connection>, Value), BackendError> {
         let size = (request.result.as_ref()).map_or(0, |result| result.text.len());
         let mut searched = 0;
@@ -139,7 +132,7 @@ impl RedisShared {
                 route.large_result = size as u64;
             }
             let write = |_: &Connection, command: &mut Cmd| {
-                store_arguments(request, confirmed, searched, command);
+                store_arguments(request, searched, command);
             };
             let called = self.call_either(
                 &mut route,
@@ -158,7 +151,7 @@ impl RedisShared {
 
     /// Reads what is kept of a lock's attempts, and with `forget` deletes it.
     pub(super) async fn left(&self, record: &str, forget: bool) -> Result<Left, BackendError> {
-        // The tombstone can miss a repetition if `forget` follows its result within a round trip.
+        // The tombstone can miss a repetition if `forget` follows its result at once.
         if forget {
             self.recent.forget_results(record);
         }

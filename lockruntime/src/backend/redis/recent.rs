@@ -14,7 +14,8 @@
 //!    ticket is never used again. The scripts check it like any late release.
 //! 2. A ticket that has waited also leaves the queue, or it would get the lock again. That follows
 //!    only a reply of `NotHeld`, because a withdrawal would end a `min_hold`, and removes no mark.
-//! 3. The times to keep a lock or a result count from the first release.
+//! 3. The times to keep a lock or a result count from the first release. With a result, they
+//!    count from when it was sent, because a blocked runtime reads its reply much later.
 //! 4. Each master of a cluster has its own window, and only a replaced one's is repeated. Otherwise
 //!    results that were deleted on purpose would return on healthy masters.
 //! 5. After a refusal, one request goes at a time until the master has accepted a write. The
@@ -26,11 +27,12 @@
 //!    has lost its result is still repeated, and its attempt keeps its mark.
 //! 8. Nothing waits for a repetition. The backend's `run` future sends them, and can be dropped at
 //!    any point: what is left then ends with its lease.
-//! 9. A forgotten result stays forgotten. `forget` leaves a tombstone, and a repetition says how
-//!    long ago it was confirmed, so the script drops a result that is older than the tombstone. A
-//!    younger one is stored, because it belongs to a second payment. The tombstone lasts for longer
-//!    than [`RESULT_WINDOW`] and [`RETRY_TIME`] together. The watchdog's repetition of a store
-//!    without a reply gives its age too. A ticket that still has its lock or mark always stores.
+//! 9. A forgotten result stays forgotten. `forget` leaves a tombstone, and a repetition has its
+//!    result's date by the server's clock, so the script drops a result that is older than the
+//!    tombstone. The date is never before the lock's grant, so the result of a second payment is
+//!    younger, and is stored. The tombstone lasts for longer than [`RESULT_WINDOW`] and
+//!    [`RETRY_TIME`] together. The watchdog's repetition of a store without a reply has the same
+//!    date. A ticket that still has its mark always stores.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex};
@@ -92,12 +94,16 @@ impl RecentRelease {
         size
     }
 
-    /// The same request, when this time has passed since its confirmation (rule 3).
-    fn after(&self, passed: Duration) -> Self {
+    /// The same request, for a repetition at `now` (rules 3 and 9).
+    fn repeat(&self, confirmed: Moment, now: Moment) -> Self {
         let mut request = self.clone();
         let Self::Lock(release) = &mut request else {
             return request;
         };
+        let passed = now.since(release.date.map_or(confirmed, |date| date.counts_from));
+        if let Some(date) = &mut release.date {
+            date.is_repeated = true;
+        }
         let rest = |time: Duration| time.checked_sub(passed).filter(|rest| rest.as_millis() > 0);
         release.keep = release.keep.and_then(rest);
         if let Some(result) = &mut release.result {
@@ -114,7 +120,6 @@ impl RecentRelease {
 pub(super) struct Repetition {
     pub(super) id: u64,
     pub(super) request: RecentRelease,
-    pub(super) confirmed: Moment,
     pub(super) gives_up: Moment,
 }
 
@@ -339,8 +344,7 @@ impl Recent {
             }
             next.push(Repetition {
                 id: entry.id,
-                request: entry.request.after(now.since(entry.confirmed)),
-                confirmed: entry.confirmed,
+                request: entry.request.repeat(entry.confirmed, now),
                 gives_up: entry.gives_up,
             });
         }
@@ -361,7 +365,7 @@ impl Recent {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::backend::{AcquireRequest, AttemptEnd};
+    use crate::backend::{AcquireRequest, AttemptEnd, StoreDate};
     use crate::stored::StoredResult;
     use crate::token::{OwnerToken, ProcessId};
 
@@ -560,12 +564,30 @@ mod tests {
             if let RecentRelease::Lock(release) = &mut request {
                 release.keep = Some(SECOND * keep);
             }
-            let RecentRelease::Lock(release) = request.after(SECOND * passed) else {
+            let now = Moment::ZERO + SECOND * passed;
+            let RecentRelease::Lock(release) = request.repeat(Moment::ZERO, now) else {
                 unreachable!()
             };
             assert_eq!(release.keep.map(|keep| keep.as_secs()), lock_left);
             assert_eq!(release.attempt.is_some(), result_left.is_some());
             assert_eq!(release.result.map(|it| it.keep.as_secs()), result_left);
+        }
+    }
+
+    /// Otherwise a runtime that was blocked for minutes would repeat it after its tombstone.
+    #[test]
+    fn a_result_ages_from_its_request_however_late_its_reply_is_read() {
+        let mut request = success("r", &b"1".as_slice().into(), SECOND * 1_000);
+        if let RecentRelease::Lock(release) = &mut request {
+            release.date = Some(StoreDate {
+                micros: 7,
+                counts_from: Moment::ZERO,
+                is_repeated: false,
+            });
+        }
+        for (passed, size) in [(60, 1), (61, 0)] {
+            let now = Moment::ZERO + SECOND * passed;
+            assert_eq!(request.repeat(now, now).result_size(), size);
         }
     }
 

@@ -127,7 +127,7 @@ impl RedisShared {
                     patience,
                     ..release
                 };
-                let (_, released) = self.release(&release, Some(repetition.confirmed)).await?;
+                let (_, released) = self.release(&release).await?;
                 wake_next(released);
                 // Rule 2.
                 let (Released::NotHeld, Some(holder)) = (released, release.queued_as) else {

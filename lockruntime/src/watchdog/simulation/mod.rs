@@ -397,7 +397,7 @@ impl World {
                     attempt: acquisition.attempt_end(),
                     label: acquisition.label(),
                     queued_as: None,
-                    first_sent: None,
+                    date: None,
                     timeout: limit,
                 };
                 let released = self.store.release(&release, now);

@@ -119,15 +119,16 @@ impl Thread {
                     Some(_) | None => (None, Duration::ZERO),
                 };
                 let call = || {
-                    let mut request = shared.release_request(&acquisition, keep, &timing);
+                    let times = (clock::now(), &timing);
+                    let mut request = acquisition.release_request(keep, sent, times)?;
                     request.timeout += transfer;
                     request.patience = shared.patience_to_leave(&acquisition);
-                    backend.release(request)
+                    Some(backend.release(request))
                 };
                 let limits = (timing.request_timeout(lease) + transfer, lease);
                 let (begun, reply) = window
                     .send(&acquisition.spec.record, sent, limits, call)
-                    .await;
+                    .await?;
                 Some(Message::Reply(
                     acquisition,
                     Input::ReleaseReply(reply),
@@ -137,11 +138,12 @@ impl Thread {
             Request::Withdraw => Box::pin(async move {
                 let timing = shared.timing(&acquisition);
                 let window = shared.releasing.of(part);
-                let call = || backend.withdraw(shared.withdraw_request(&acquisition, &timing));
+                let call =
+                    || Some(backend.withdraw(shared.withdraw_request(&acquisition, &timing)));
                 let limits = (timing.request_timeout(lease), lease);
                 let (begun, reply) = window
                     .send(&acquisition.spec.record, sent, limits, call)
-                    .await;
+                    .await?;
                 Some(Message::Reply(
                     acquisition,
                     Input::WithdrawReply(reply),

@@ -2,7 +2,7 @@
 -- If another ticket holds the lock by now, the result is only stored if its ticket still has its mark. A later success deletes that mark,
 -- and so does an operator who forgets the key.
 -- KEYS: as in marks.lua
--- ARGV: as in release.lua, then 'succeeded', 'repeated <ms>', 'failed', 'interrupted <label>' or '', the result or '', for how many ms it
+-- ARGV: as in release.lua, then 'succeeded', 'repeated <date>', 'failed', 'interrupted <label>' or '', the result or '', for how many ms it
 --       is kept, and the arrival number up to which the queue has been searched
 -- Returns: {'MORE', number} if the queue is longer than one call searches; the lock isn't released yet. Else as release.lua
 -- Waiting tickets with `once` don't need the lock any more, so they leave the queue. One ticket of each channel gets a message with the token 0.
@@ -19,12 +19,16 @@ local label = string.match(ending, '^interrupted (.*)')
 local record = redis.call('GET', L)
 local holds = record and is_ours(record) and owner_of(record) == ARGV[1]
 local own_mark = redis.call('ZSCORE', M, ARGV[1])
--- This result may have been stored so many ms ago. If `forget` came later, it is gone on purpose.
--- A store takes its ticket's lock and mark, so either of them shows that this server has had none.
-local age = string.match(ending, '^repeated (%d+)')
-if age then
+-- This result may have been stored before, after its date in ms. If `forget` came later, it is gone on purpose.
+-- A store takes its ticket's mark, so that mark shows that this server has had none. The lock doesn't, because of min_hold.
+local date = string.match(ending, '^repeated (%d+)')
+if date then
   ending = 'succeeded'
-  if not (holds or own_mark) and redis.call('GETRANGE', T, '0', '15') == TOMBSTONE and TOMBSTONE_LIFE - redis.call('PTTL', T) < age + 0 then result = '' end
+  if not own_mark and redis.call('GETRANGE', T, '0', '15') == TOMBSTONE then
+    clock()
+    -- TIME and PTTL may differ by 1 ms, and in doubt the result is kept.
+    if now + redis.call('PTTL', T) - TOMBSTONE_LIFE > date + 1 then result = '' end
+  end
 end
 if holds or result ~= '' then redis.call('ZREM', M, '') end
 -- a queue lasts for longer than its waiters count as alive; negative if nobody waits
