@@ -196,6 +196,7 @@ pub use notifier::{Handoff, Notification, Notifier};
 pub(crate) use patience::Patience;
 pub(crate) use replacement::{Replaced, Replacement};
 pub use reply::{AcquireReply, Acquired, HeartbeatReply, Released, Renewed, Withdrawn};
+pub(crate) use request::StoreDate;
 pub use request::{
     AcquireRequest, HeartbeatRequest, ReleaseRequest, RenewRequest, Replies, WithdrawRequest,
 };

@@ -51,7 +51,7 @@ impl LockManager {
                 attempt: None,
                 label: MarkLabel::default(),
                 queued_as: None,
-                first_sent: None,
+                date: None,
                 timeout: EVICTION,
                 patience: Patience::default(),
             };

@@ -262,7 +262,7 @@ impl RedisShared {
             }
             let Some((now, acquired)) = reply::acquired(&value, request.ticket, request.lease)
             else {
-                return AcquireReply::new(Err(connection.unreadable_reply()), last);
+                return once::read_failure(&connection, &value, request.ticket, last);
             };
             connection.clock.set(now, clock::now());
             if let Some(acquired) = acquired {
@@ -357,15 +357,13 @@ impl RedisShared {
         }
     }
 
-    /// Also returns the connection that has replied. `confirmed`: when a master confirmed this
-    /// release, if it is repeated.
+    /// Also returns the connection that has replied.
     async fn release(
         &self,
         request: &ReleaseRequest,
-        confirmed: Option<Moment>,
     ) -> Result<(Arc<Connection>, Released), BackendError> {
         let (connection, value) = if request.result.is_some() || request.attempt.is_some() {
-            self.end_attempt(request, confirmed).await?
+            self.end_attempt(request).await?
         } else {
             let mut route = self.route(&request.record, request.timeout, request.patience);
             let write = |_: &Connection, command: &mut Cmd| arguments::release(request, command);
@@ -504,7 +502,7 @@ impl Backend for RedisBackend {
     fn release(&self, request: ReleaseRequest) -> BoxFuture<Result<Released, BackendError>> {
         let shared = Arc::clone(&self.shared);
         Box::pin(async move {
-            let (connection, released) = shared.release(&request, None).await?;
+            let (connection, released) = shared.release(&request).await?;
             shared.remember(&connection, RecentRelease::Lock(request));
             Ok(released)
         })

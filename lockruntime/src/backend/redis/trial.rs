@@ -125,7 +125,7 @@ async fn hold_and_wait(
         attempt: None,
         label: MarkLabel::default(),
         queued_as: None,
-        first_sent: None,
+        date: None,
         patience: Patience::default(),
         timeout: holder.valid,
     };
