@@ -1420,6 +1420,68 @@ fn an_unconfirmed_result_is_for_the_calls_that_began_before_its_end() {
     assert!(has(&outlasted, 3) && !has(&outlasted, 4));
 }
 
+/// The release that a step asks for at `now`, after the one before it has failed.
+fn repeat_store(bench: &mut Bench, now: u64) -> ReleaseRequest {
+    bench.step(Input::ReleaseReply(Err(timeout())), now - 1);
+    assert_eq!(bench.step(Input::Reconnected, now), RELEASE);
+    let times = (at(now), &bench.timing);
+    (bench.acquisition.release_request(None, at(now), times)).unwrap()
+}
+
+#[test]
+fn a_store_keeps_its_date_within_the_lease_and_then_counts_as_the_first() {
+    let mut bench = delivering(1, 3_600_000);
+    let first = (bench.acquisition).release_request(None, at(3), (at(50), &bench.timing));
+    let later = [100, 20_000, 40_002].map(|now| repeat_store(&mut bench, now));
+    let requests = first.iter().chain(&later);
+    let dates = requests.filter_map(|request| request.date);
+    let dates: Vec<_> = dates.map(|date| (date.micros, date.is_repeated)).collect();
+    // The token is 9, and the lock was held from 2 ms to 3 ms.
+    let expected = [
+        (1_009, false),
+        (1_009, true),
+        (1_009, true),
+        (40_000_009, false),
+    ];
+    assert_eq!(dates, expected);
+}
+
+#[test]
+fn a_store_that_is_confirmed_while_its_repetition_waits_is_not_sent_again() {
+    let mut bench = delivering(1, 3_600_000);
+    assert_eq!(bench.step(no_reply(3), 4), RELEASE);
+    let is_sent = |bench: &Bench| {
+        let times = (at(6), &bench.timing);
+        (bench.acquisition.release_request(None, at(4), times)).is_some()
+    };
+    assert!(is_sent(&bench));
+    bench.released(Released::Free, 5);
+    assert!(!is_sent(&bench));
+}
+
+#[test]
+fn the_mark_of_a_grant_that_ended_in_an_error_is_withdrawn_beyond_the_lease() {
+    let mut bench = Bench::new(CallSpec {
+        once: Some(Arc::new(OnceCall::new(OnceOptions::new(ms(3_600_000))))),
+        marks: true,
+        ..spec(Mode::Queue, None)
+    });
+    let denied = || BackendError::new(BackendErrorKind::Permission, "denied");
+    let reply = Input::AcquireReply {
+        reply: AcquireReply {
+            was_granted: true,
+            ..AcquireReply::new(Err(denied()), 0)
+        },
+        step: at(0),
+        sent: at(0),
+        backlog: Duration::ZERO,
+        known: true,
+    };
+    assert_eq!(bench.step(reply, 1), Some(Request::Withdraw));
+    bench.step(Input::WithdrawReply(Err(denied())), 2);
+    assert_eq!(bench.tick(600_000), Some(Request::Withdraw));
+}
+
 #[test]
 fn only_a_large_value_that_fails_at_a_working_storage_is_left_out() {
     use BackendErrorKind::{OutOfMemory, Permission, Protocol, Timeout, Unreachable};

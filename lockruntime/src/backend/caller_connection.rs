@@ -65,7 +65,7 @@ pub(crate) enum Pending<T> {
     reason = "only optional backends return it"
 )]
 pub(crate) enum Repeat {
-    /// The request has changed nothing, so it doesn't count as a try.
+    /// The request has changed no lock or mark, so it doesn't count as a try.
     Untouched,
     /// The same, because the key has a result of this many bytes.
     LargeResult(NonZeroU32),

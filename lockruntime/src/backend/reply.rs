@@ -25,6 +25,9 @@ pub struct AcquireReply {
     /// With `interrupted`: the [header](super::MarkLabel::header) of the other marks, if one of
     /// them has a header.
     pub header: Option<Arc<[u8]>>,
+    /// With an error: the ticket got the lock before it, so its mark must be removed however long
+    /// that takes.
+    pub(crate) was_granted: bool,
 }
 
 impl AcquireReply {
@@ -36,6 +39,7 @@ impl AcquireReply {
             last,
             interrupted: false,
             header: None,
+            was_granted: false,
         }
     }
 }

@@ -57,6 +57,19 @@ impl Site {
         self.raw.has(&(wire::queue(KEY) + suffix))
     }
 
+    /// Makes the manager reconnect, and waits until it has repeated the store of `KEY`.
+    async fn repeat_store(&self) {
+        let monitor = self.server.monitor();
+        let start = monitor.mark();
+        self.proxy.cut(Close::Reset);
+        let is_repeated = || {
+            let mut seen = monitor.since(start);
+            seen.retain(|seen| seen.has(&(wire::queue(KEY) + ":m")));
+            has_general_store(&seen)
+        };
+        timing::until("the store is repeated", timing::timeout(), is_repeated).await;
+    }
+
     /// Returns when the watchdog has a reply to all that it was told to send.
     async fn await_watchdog(&self) {
         let replies = async || self.locks.snapshot("other").await.is_ok();
@@ -223,7 +236,7 @@ async fn the_repetition_of_a_store_does_not_undo_a_forget_but_a_first_store_foll
         drop(finish);
         let forget = async {
             trap.sprung().await;
-            // The script compares ages in ms, of which each includes a trip to the server.
+            // In the milliseconds after a result's date, the script keeps it.
             tokio::time::sleep(timing::millis(100)).await;
             assert_eq!(other.forget_result(KEY).await.unwrap(), was_stored);
             if is_evicted {
@@ -238,6 +251,41 @@ async fn the_repetition_of_a_store_does_not_undo_a_forget_but_a_first_store_foll
         let is_repeated = || has_general_store(&monitor.since(start));
         timing::until("the watchdog repeats it", timing::timeout(), is_repeated).await;
         assert_eq!(site.has(":d"), !was_stored);
+    }
+}
+
+#[tokio::test]
+async fn a_result_that_is_forgotten_while_its_runtime_is_blocked_stays_forgotten() {
+    let site = Site::start().await;
+    let other = patient(site.server.manager_builder()).build().unwrap();
+    connect(&other).await;
+    let (payment, finish) = start_payment(&site.locks).await;
+    drop(finish);
+    let mut payment = pin!(maybe_done(payment));
+    payment.as_mut().now_or_never();
+    timing::block_until("it is stored", timing::timeout(), || site.has(":d"));
+    timing::block(timing::millis(10));
+    assert!(futures_executor::block_on(other.forget_result(KEY)).unwrap());
+    timing::block(timing::millis(10));
+    payment.await;
+    site.repeat_store().await;
+    assert!(!site.has(":d"));
+}
+
+#[tokio::test]
+async fn a_slow_repetition_does_not_undo_a_forget_even_while_min_hold_keeps_the_lock() {
+    for min_hold in [Duration::ZERO, timing::long_lease()] {
+        let site = Site::start().await;
+        let other = patient(site.server.manager_builder()).build().unwrap();
+        connect(&other).await;
+        let once = site.locks.lock(KEY).min_hold(min_hold).once(DAY);
+        let once = once.on_interrupted(OnInterrupted::Run);
+        once.run(async { Ok::<_, ()>(1) }).await.unwrap().unwrap();
+        timing::pass(timing::millis(10)).await;
+        assert!(other.forget_result(KEY).await.unwrap());
+        site.proxy.delay(timing::millis(50));
+        site.repeat_store().await;
+        assert!(!site.has(":d"), "{min_hold:?}");
     }
 }
 
@@ -267,18 +315,83 @@ async fn a_direct_request_that_arrives_after_its_withdrawal_sets_no_mark() {
 
 #[tokio::test]
 async fn calls_that_the_server_refuses_leave_nothing_to_withdraw() {
+    for (rule, has_once) in [
+        ("-set", true),
+        ("-set", false),
+        ("-@write", true),
+        ("-@write", false),
+    ] {
+        let site = Site::start().await;
+        (site.raw).run::<()>(&["ACL", "SETUSER", "default", rule]);
+        let monitor = site.server.monitor();
+        let start = monitor.mark();
+        // The first ones go alone, and the others in groups.
+        let calls = (0..40).map(async |id| {
+            let key = format!("boleto:{id}");
+            if has_once {
+                pay(&site.locks, &key, async { 1 }).await
+            } else {
+                site.locks.lock(&key).run(async { 1 }).await
+            }
+        });
+        assert!(join_all(calls).await.iter().all(Result::is_err));
+        site.await_watchdog().await;
+        let seen = monitor.since(start);
+        assert!(wire::executed(&seen, Verb::Group) > 0);
+        assert_eq!(
+            wire::executed(&seen, Verb::Withdraw),
+            0,
+            "{rule} {has_once}"
+        );
+    }
+}
+
+#[tokio::test]
+async fn a_script_that_fails_halfway_leaves_neither_a_mark_nor_a_lock() {
+    for rule in ["-hset", "-zadd", "-pexpireat"] {
+        let site = Site::start().await;
+        let indirect = patient(site.server.manager_builder()).direct(false);
+        let indirect = indirect.build().unwrap();
+        // A key that has been used takes the general script.
+        for key in ["boleto:0", "boleto:1"] {
+            indirect.lock(key).run(async {}).await.unwrap();
+        }
+        (site.raw).run::<()>(&["ACL", "SETUSER", "default", rule]);
+        let calls = (0..32).map(async |id| {
+            let locks = [&site.locks, &indirect][id % 2];
+            pay(locks, &format!("boleto:{id}"), async { 1 }).await
+        });
+        for refusal in join_all(calls).await {
+            let refusal = refusal.unwrap_err().to_string();
+            assert!(refusal.contains("permission denied"), "{rule}: {refusal}");
+        }
+        (site.raw).run::<()>(&["ACL", "SETUSER", "default", "+@all"]);
+        let is_clean = || {
+            site.raw
+                .keys("*boleto:*")
+                .iter()
+                .all(|key| key.ends_with(":n"))
+        };
+        timing::until("only counters are left", timing::timeout(), is_clean).await;
+    }
+}
+
+#[tokio::test]
+async fn a_failed_script_leaves_the_mark_of_an_interrupted_attempt() {
     let site = Site::start().await;
-    (site.raw).run::<()>(&["ACL", "SETUSER", "default", "-set"]);
-    let monitor = site.server.monitor();
-    let start = monitor.mark();
-    // The first ones go alone, and the others in groups.
-    let calls =
-        (0..40).map(async |id| pay(&site.locks, &format!("boleto:{id}"), async { 1 }).await);
-    assert!(join_all(calls).await.iter().all(Result::is_err));
-    site.await_watchdog().await;
-    let seen = monitor.since(start);
-    assert!(wire::executed(&seen, Verb::Group) > 0);
-    assert_eq!(wire::executed(&seen, Verb::Withdraw), 0);
+    drop(start_payment(&site.locks).await);
+    let is_free = || !site.raw.has(&wire::record(KEY));
+    timing::until("it is released", timing::timeout(), is_free).await;
+    let list_marks = || -> Vec<String> {
+        site.raw
+            .run(&["ZRANGE", &(wire::queue(KEY) + ":m"), "0", "-1"])
+    };
+    let marks = list_marks();
+    assert_eq!(marks.len(), 1);
+    (site.raw).run::<()>(&["ACL", "SETUSER", "default", "-hset"]);
+    pay(&site.locks, KEY, async { 2 }).await.unwrap_err();
+    timing::until("it is withdrawn", timing::timeout(), is_free).await;
+    assert_eq!(list_marks(), marks);
 }
 
 #[tokio::test]

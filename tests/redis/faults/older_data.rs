@@ -347,8 +347,8 @@ async fn a_result_that_an_operator_has_forgotten_does_not_return() {
     let locks = manager(&server, &proxy.address());
     connect(&locks).await;
     pay(&locks, KEY).await;
-    // The rule compares ages, so `forget` must be later than a repetition takes to arrive.
-    timing::pass(timing::millis(250)).await;
+    // In the milliseconds after a result's date, the script keeps it.
+    timing::pass(timing::millis(10)).await;
     let operator = manager(&server, &server.address());
     assert!(operator.forget_result(KEY).await.unwrap());
     repeat_release(&server, &proxy).await;

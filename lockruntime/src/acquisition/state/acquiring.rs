@@ -111,7 +111,9 @@ impl Step<'_> {
             last: executable_until,
             interrupted,
             header,
+            was_granted,
         } = reply;
+        self.state.marked |= was_granted && self.acquisition.spec.marks;
         if outcome.is_err() {
             let until = sent + self.acquisition.acquire_timeout(self.timing);
             self.state.in_doubt.add(executable_until, until);
@@ -119,6 +121,7 @@ impl Step<'_> {
         // A request that has failed here may still reach the backend and store the ticket. Only an
         // `executable_until` of 0 rules that out.
         self.state.stored |= executable_until > 0
+            || was_granted
             || matches!(outcome, Ok(Acquired::Held { .. } | Acquired::Queued { .. }));
         let waits = self.state.waits();
         match outcome {

@@ -40,6 +40,19 @@ pub(super) struct Sending<'a> {
     pub(super) keys: usize,
 }
 
+impl Sending<'_> {
+    /// What is left of a request that the server has answered with an error. A release may have
+    /// freed its lock. An acquire request writes its mark and its lock last, so it needs no
+    /// withdrawal, which a server that refuses writes would refuse too.
+    pub(super) fn repeat_after_error(self) -> Repeat {
+        if self.is_release {
+            Repeat::Answered
+        } else {
+            Repeat::Untouched
+        }
+    }
+}
+
 /// The reply to a request that was sent alone or in a group.
 pub(super) enum Reply {
     /// See [`Outcome::Usual`].
@@ -171,10 +184,10 @@ impl RedisCallerConnection {
                 Outcome::Failed(error) if server_error::is_before_a_script(&error) => {
                     self.shared.refuses_batches(server_error::kind_of(&error));
                 }
-                Outcome::Again => return Err(Repeat::Answered),
+                Outcome::Again => return Err(sending.repeat_after_error()),
                 Outcome::Failed(error) => {
                     self.failed(error)?;
-                    return Err(Repeat::Answered);
+                    return Err(sending.repeat_after_error());
                 }
                 Outcome::Unreadable => return Err(self.not_for_us(&Value::Nil)),
             }

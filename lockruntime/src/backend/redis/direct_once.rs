@@ -9,8 +9,9 @@
 //! 3. A reply only counts while the watchdog has the connection that this one was compared with,
 //!    because the verdict on durability is about that connection's server.
 //! 4. A confirmed store is remembered, so that it is repeated after a failover.
-//! 5. After any error, the watchdog repeats the request, and reports what its own reply says. As on
-//!    its connection, an acquire request that the server has refused needs no withdrawal.
+//! 5. After any error, the watchdog repeats the request, and reports what its own reply says. An
+//!    acquire request that the server has refused has left no mark, because `once/acquire_fast.lua`
+//!    writes that last. Without a reply, or with one that doesn't count, it may have set one.
 //!
 //! Both futures can be dropped at any point, because the watchdog repeats a request without a reply.
 
@@ -123,12 +124,8 @@ impl RedisCallerConnection {
             },
         };
         // Rule 5.
-        let reply = match self.send(sending, write).await {
-            Ok(Ok(reply)) => reply,
-            Err(Repeat::InDoubt) => return Err(Repeat::InDoubt),
-            Ok(Err(_)) | Err(_) if is_release => return Err(Repeat::Answered),
-            Ok(Err(_)) | Err(_) => return Err(Repeat::Untouched),
-        };
+        let reply = self.send(sending, write).await?;
+        let reply = reply.map_err(|_refusal| sending.repeat_after_error())?;
         // Rule 3.
         let main = self.current_main().ok_or(Repeat::Answered)?;
         Ok((reply, main))

@@ -8,10 +8,11 @@ use redis::{Cmd, RedisWrite, Value};
 use tokio::sync::SemaphorePermit;
 
 use super::connect::Connection;
-use super::{NoReply, RedisShared, arguments, keys, label, reply};
-use crate::backend::{AcquireRequest, AttemptEnd, BackendError, ReleaseRequest};
+use super::{NoReply, RedisShared, arguments, keys, label, reply, server_error};
+use crate::backend::{AcquireReply, AcquireRequest, AttemptEnd, BackendError, ReleaseRequest};
 use crate::os::clock::millis_up;
 use crate::stored::LARGE_RESULT;
+use crate::token::OwnerToken;
 
 /// How many bytes of large results may be on their way at once; a larger one goes alone. Redis closes a connection with a subscription if
 /// 8 MB wait in its output buffer for a minute, or 32 MB at any time, and that connection renews the leases too. The largest window of small
@@ -64,6 +65,28 @@ pub(super) fn large_size(value: &Value) -> Option<NonZeroU32> {
         }
         _ => None,
     }
+}
+
+/// Converts a reply that has no outcome. Unless the script has failed after its grant, it belongs
+/// to another request, and the server may execute ours until `last`.
+pub(super) fn read_failure(
+    connection: &Connection,
+    value: &Value,
+    ticket: OwnerToken,
+    last: u64,
+) -> AcquireReply {
+    if let Some([word, error, owner]) = reply::sequence(value)
+        && reply::text(word) == Some("FAILED")
+        && reply::text(owner).and_then(OwnerToken::parse) == Some(ticket)
+    {
+        let text = reply::text(error).unwrap_or_default();
+        let error = server_error::replied(connection.address(), text);
+        return AcquireReply {
+            was_granted: true,
+            ..AcquireReply::new(Err(error), 0)
+        };
+    }
+    AcquireReply::new(Err(connection.unreadable_reply()), last)
 }
 
 /// The last arrival number that a release has searched, if it replies that the queue is longer.

@@ -389,8 +389,8 @@ pub(super) fn tls(address: &str, text: &str) -> BackendError {
     )
 }
 
-/// Whether the server may have executed the request. Redis refuses a script before its first write, but a proxy may have passed the
-/// request on.
+/// Whether the server may have executed the request. A proxy may have passed it on, while a script that Redis
+/// refuses has set no mark, because `once/mark.lua` turns a later error into a reply.
 pub(super) fn may_have_run(error: &RedisError) -> bool {
     match message(error) {
         Some(text) => row(&text).is_none_or(|(known, ..)| known.starts_with("upstream")),
