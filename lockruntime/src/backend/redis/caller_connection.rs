@@ -42,8 +42,9 @@ pub(super) struct Sending<'a> {
 
 impl Sending<'_> {
     /// What is left of a request that the server has answered with an error. A release may have
-    /// freed its lock. An acquire request writes its mark and its lock last, so it needs no
-    /// withdrawal, which a server that refuses writes would refuse too.
+    /// freed its lock. A failed acquire request has set no mark (`once/acquire_fast.lua`), and at
+    /// worst a lock that ends with its lease. It isn't withdrawn, because a server that refuses
+    /// writes would refuse that too, for as long as a shutdown waits.
     pub(super) fn repeat_after_error(self) -> Repeat {
         if self.is_release {
             Repeat::Answered
