@@ -41,7 +41,7 @@ async fn count_commands(is_direct: bool) {
     }
     let monitor = server.monitor();
     let new_key =
-        "get exists time set set zadd pexpireat hset pexpireat getrange exists zrem set hget del";
+        "get exists time set hset pexpireat zadd pexpireat set getrange exists zrem set hget del";
     for expected in [new_key, "get"] {
         let start = monitor.mark();
         assert_eq!(pay(&locks, 100).await.unwrap(), 100);
