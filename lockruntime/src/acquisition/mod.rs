@@ -21,9 +21,9 @@
 //! - At that moment, or after `max_hold`, a guard goes to `Lost`. For a function, see invariant 8.
 //! - If the watchdog's thread panics, `Held` goes to `Lost`, and calls that wait or leave go to `Done`.
 //!
-//! Everything that happens is an [`Input`]. [`Acquisition::step`] changes the state and the deadline while it holds a mutex. It does no
-//! I/O, reads no clock, and wakes no task. It returns [`Effects`], which the calling thread performs after it has unlocked the mutex. The
-//! code for that is in `crate::watchdog`, which also takes the steps for timers and replies.
+//! Everything that happens is an [`Input`]. A [`Step`] changes the state and the deadline under the
+//! acquisition's mutex. It does no I/O, reads no clock, and wakes no task, but only notes its
+//! [`Effects`]. One function takes all steps and performs their effects: `watchdog/step.rs`.
 //!
 //! # Invariants
 //!
@@ -67,6 +67,11 @@
 //!     was requested, and then the first renewal asks for the rest.
 //! 14. **Only its own tickets.** A manager never releases the lock of a ticket that it didn't
 //!     issue, even if that ticket starts with the manager's id: `watchdog/withdrawn.rs`.
+//! 15. **The table follows the state.** A step changes the manager's queues, gates and timers before
+//!     it unlocks the state, so no thread can apply or see a later step first. Events, wakers, the
+//!     steps of other tickets and requests follow the unlock, and a finished call only leaves the
+//!     table after its event. The order of the locks is one acquisition's mutex, and then the table's.
+//!     So `Table::own_result`, which reads another acquisition, runs before a step and not in it.
 //!
 //! # Dropping
 //!
@@ -97,13 +102,13 @@ pub(crate) mod tests;
 use std::num::NonZeroU32;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
-use std::task::{Poll, Waker};
+use std::task::Waker;
 use std::time::Duration;
 
 use tokio::runtime::Id;
 use tokio::sync::Notify;
 
-use crate::backend::Patience;
+use crate::backend::{Patience, ReleaseRequest};
 use crate::error::{BackendError, LockError, LossReason};
 use crate::options::Mode;
 use crate::os::clock::Moment;
@@ -119,8 +124,8 @@ pub(crate) use exit_state::ExitState;
 pub(crate) use leaving::ReleaseOutcome;
 pub(crate) use long_wait::Reminder;
 pub(crate) use spec::{CallSpec, FindCommit};
-pub(crate) use state::watchdog_ended;
-use state::{State, Step};
+use state::State;
+pub(crate) use state::{Step, watchdog_ended};
 
 /// Returns when the reply to an acquire request on the caller's own connection is overdue: `valid`
 /// after `sent`. The time is rounded up, so that the watchdog wakes once for many such timers.
@@ -209,47 +214,33 @@ impl Acquisition {
         due
     }
 
-    /// Takes a step. The caller must perform the effects.
-    pub(crate) fn step(&self, input: Input, now: Moment, timing: &Timing) -> Effects {
+    /// Locks the state while `take` makes a step, which must end with [`Step::end`].
+    pub(crate) fn lock_step<T>(
+        &self,
+        (now, timing): (Moment, &Timing),
+        effects: &mut Effects,
+        take: impl FnOnce(Step<'_>) -> T,
+    ) -> T {
         let mut state = lock(&self.state);
-        let mut step = Step::new(self, &mut state, now, timing);
-        step.take(input);
-        step.end()
+        take(Step::new(self, &mut state, (now, timing), effects))
     }
 
     /// Returns how long to wait for the reply to an acquire request that is sent now, and until
     /// when the backend may execute it. `served` is when the backend last answered another request,
     /// so the time before it doesn't count as an outage.
     pub(crate) fn patience(&self, served: Moment, now: Moment, timing: &Timing) -> Patience {
-        Step::new(self, &mut lock(&self.state), now, timing).patience(served)
+        let effects = &mut Effects::default();
+        self.lock_step((now, timing), effects, |mut step| step.patience(served))
     }
 
     /// The limits of a release or withdrawal that is sent now.
-    pub(crate) fn patience_to_leave(&self, now: Moment, timing: &Timing) -> Patience {
-        Step::new(self, &mut lock(&self.state), now, timing).patience_to_leave()
+    pub(crate) fn patience_to_leave(&self, now: Moment) -> Patience {
+        lock(&self.state).patience_to_leave(now + self.spec.lease)
     }
 
     /// Whether the request that was sent at `sent` still has no reply.
     pub(crate) fn awaits(&self, sent: Moment) -> bool {
         lock(&self.state).awaits(sent)
-    }
-
-    /// Checks whether the lock was acquired, and begins to hold it. `reply` is the reply to the request that this caller sent itself, if it
-    /// has just arrived. It is applied first, without waking the task, because that is being polled.
-    pub(crate) fn poll_acquire(
-        &self,
-        reply: Option<Input>,
-        now: Moment,
-        timing: &Timing,
-        waker: &Waker,
-    ) -> (Poll<AcquirePoll>, Effects) {
-        let mut state = lock(&self.state);
-        let mut step = Step::new(self, &mut state, now, timing);
-        if let Some(reply) = reply {
-            step.take(reply);
-        }
-        let polled = step.poll_acquire(waker);
-        (polled, step.end())
     }
 
     /// Whether the lock is held at `now`, judged by the local deadline (invariant 1).
@@ -377,10 +368,6 @@ impl Acquisition {
         try_lock(&self.state).map_or(ExitState::HIDDEN, |state| state.exit_state())
     }
 
-    pub(crate) fn was_queued(&self) -> bool {
-        lock(&self.state).was_queued()
-    }
-
     /// Whether the next acquire request may find that this ticket has the lock: after a lost handoff message, or a lost reply.
     pub(crate) fn may_have_lock(&self) -> bool {
         lock(&self.state).may_have_lock()
@@ -392,25 +379,42 @@ impl Acquisition {
         (self.spec.max_waiters).filter(|_| !lock(&self.state).was_queued())
     }
 
-    /// The result of `once` for a release at `now`. The second release, after `min_hold`, has none: the first one has stored the result,
-    /// and somebody may have deleted it on purpose since then.
+    /// The result of `once` for a release at `now`.
     pub(crate) fn result_to_store(&self, now: Moment) -> Option<StoredResult> {
-        let once = self.spec.once.as_ref()?;
-        let state = lock(&self.state);
-        if !state.was_held() || state.is_kept() {
-            None
-        } else if state.omits_value() {
-            Some(once.result_without_value(now))
-        } else {
-            once.result(now)
-        }
+        self.spec.once.as_ref()?;
+        lock(&self.state).result_to_store(&self.spec, now)
     }
 
-    /// When the result was first sent, if a release at `now` repeats that within the lease. Until
-    /// then, a ticket without its lock has stored its result. Later, it may only have lost the lock.
-    pub(crate) fn first_store(&self, now: Moment) -> Option<Moment> {
-        self.spec.once.as_ref()?;
-        lock(&self.state).first_release(now)
+    /// Builds the release that the step at `step` has asked for, for whoever sends it at `now`.
+    /// Returns `None` if the reply to an earlier request has made it unnecessary.
+    pub(crate) fn release_request(
+        &self,
+        keep: Option<Duration>,
+        step: Moment,
+        (now, timing): (Moment, &Timing),
+    ) -> Option<ReleaseRequest> {
+        let spec = &self.spec;
+        let state = lock(&self.state);
+        if !state.awaits(step) {
+            return None;
+        }
+        let attempt = state.mark_end(spec);
+        Some(ReleaseRequest {
+            record: Arc::clone(&spec.record),
+            ticket: self.ticket,
+            sharing: spec.sharing,
+            keep,
+            result: state.result_to_store(spec, now),
+            date: state.date_store(now),
+            attempt,
+            label: match &spec.once {
+                Some(once) if attempt == Some(AttemptEnd::Interrupted) => once.kept_label(),
+                Some(_) | None => MarkLabel::default(),
+            },
+            queued_as: state.was_queued().then(|| spec.holder.clone().into()),
+            timeout: timing.request_timeout(spec.lease),
+            patience: Patience::default(),
+        })
     }
 
     /// Whether this call's result will probably be large. That goes through the watchdog, and a
@@ -452,11 +456,9 @@ impl Acquisition {
         }
     }
 
-    /// What a release or withdrawal tells the storage about the mark. As with the result, the second release says nothing.
+    /// What a release or withdrawal tells the storage about the mark.
     pub(crate) fn attempt_end(&self) -> Option<AttemptEnd> {
-        self.mark()?;
-        let state = lock(&self.state);
-        state.attempt_end(&self.spec).filter(|_| !state.is_kept())
+        lock(&self.state).mark_end(&self.spec)
     }
 
     /// The result of the release. `None` while the caller still has to wait for it.

@@ -111,7 +111,9 @@ impl Step<'_> {
             last: executable_until,
             interrupted,
             header,
+            was_granted,
         } = reply;
+        self.state.marked |= was_granted && self.acquisition.spec.marks;
         if outcome.is_err() {
             let until = sent + self.acquisition.acquire_timeout(self.timing);
             self.state.in_doubt.add(executable_until, until);
@@ -119,6 +121,7 @@ impl Step<'_> {
         // A request that has failed here may still reach the backend and store the ticket. Only an
         // `executable_until` of 0 rules that out.
         self.state.stored |= executable_until > 0
+            || was_granted
             || matches!(outcome, Ok(Acquired::Held { .. } | Acquired::Queued { .. }));
         let waits = self.state.waits();
         match outcome {
@@ -220,7 +223,7 @@ impl Step<'_> {
             self.effects.event = Some(PendingEvent::Waiting { rank, joined });
         }
         // the ticket has probably had the lock, and its lease was over before this request arrived
-        let lost_its_place = before.is_some() && self.state.listed != Some(number);
+        let lost_its_place = before.is_some() && self.place_before != Some(number);
         if lost_its_place && self.acquisition.spec.lease < self.timing.round_trip {
             self.count_late_grant(sent);
         }
@@ -423,8 +426,8 @@ impl Step<'_> {
         self.state.refusal = Some(Box::new(error));
         self.wake();
         self.clean_up(Cleanup::Withdraw);
-        if let Phase::Leaving(_) = self.state.phase {
-            self.block_key(true);
+        if let Phase::Leaving(leaving) = &mut self.state.phase {
+            leaving.blocks_key = true;
         }
     }
 }

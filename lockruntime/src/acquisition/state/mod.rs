@@ -22,10 +22,10 @@ use super::{
 };
 use crate::acquisition::lease::Lease;
 use crate::acquisition::long_wait::LongWait;
-use crate::backend::{BackendError, BackendErrorKind};
+use crate::backend::{BackendError, BackendErrorKind, StoreDate};
 use crate::error::{LockError, LossReason};
 use crate::os::clock::Moment;
-use crate::stored::AttemptEnd;
+use crate::stored::{AttemptEnd, StoredResult};
 use crate::telemetry::Stuck;
 use crate::timing::Timing;
 use crate::token::FencingToken;
@@ -117,8 +117,6 @@ pub(super) struct State {
     /// How often enough was left, but the confirmation was old.
     old_confirmations: u8,
     rank: Option<u64>,
-    /// The ticket's number in the table of queues.
-    listed: Option<u64>,
     /// The ticket may be in the queue although it had the lock: a late request has added it again,
     /// or a failover has lost its handoff.
     requeued: bool,
@@ -137,8 +135,6 @@ pub(super) struct State {
     release_error: Option<Box<BackendError>>,
     /// A release that no caller awaits has found the lock gone.
     has_found_loss: bool,
-    /// Calls for the same key wait until this one has released its lock (invariant 9).
-    blocks_key: bool,
     shutting_down: bool,
     reports: Reports,
     pub(super) long_wait: LongWait,
@@ -160,7 +156,6 @@ impl State {
             late_grants: 0,
             old_confirmations: 0,
             rank: None,
-            listed: None,
             requeued: false,
             refusal: None,
             missed: false,
@@ -171,7 +166,6 @@ impl State {
             renewed_until: Moment::ZERO,
             release_error: None,
             has_found_loss: false,
-            blocks_key: false,
             shutting_down: false,
             reports: Reports::default(),
             long_wait: LongWait::Off,
@@ -232,7 +226,19 @@ impl State {
     }
 
     pub(super) fn is_queued(&self) -> bool {
-        matches!(self.phase, Phase::Queued { .. })
+        self.place().is_some()
+    }
+
+    /// The ticket's number in the table of queues.
+    fn place(&self) -> Option<u64> {
+        let Phase::Queued { number } = self.phase else {
+            return None;
+        };
+        Some(number)
+    }
+
+    fn blocks_key(&self) -> bool {
+        matches!(&self.phase, Phase::Leaving(leaving) if leaving.blocks_key)
     }
 
     pub(super) fn is_in_held(&self) -> bool {
@@ -268,13 +274,6 @@ impl State {
         }
     }
 
-    pub(super) fn first_release(&self, now: Moment) -> Option<Moment> {
-        let Phase::Leaving(leaving) = &self.phase else {
-            return None;
-        };
-        (leaving.repeated && now < leaving.deadline).then(|| self.held_since + leaving.held)
-    }
-
     pub(super) fn may_have_lock(&self) -> bool {
         self.stored
     }
@@ -283,13 +282,13 @@ impl State {
         self.rank.is_some()
     }
 
-    pub(super) fn was_held(&self) -> bool {
+    fn was_held(&self) -> bool {
         self.held_since > Moment::ZERO
     }
 
     /// With `once`: how this ticket's attempt has ended. A ticket whose caller wasn't polled in time has made none, even if the next ticket
     /// of its call has.
-    pub(super) fn attempt_end(&self, spec: &CallSpec) -> Option<AttemptEnd> {
+    fn attempt_end(&self, spec: &CallSpec) -> Option<AttemptEnd> {
         let once = spec.once.as_ref()?;
         Some(if self.was_held() {
             once.end()
@@ -298,8 +297,49 @@ impl State {
         })
     }
 
-    pub(super) fn is_kept(&self) -> bool {
+    /// What a release or withdrawal says about the mark. As with the result, the second release
+    /// says nothing.
+    pub(super) fn mark_end(&self, spec: &CallSpec) -> Option<AttemptEnd> {
+        if !spec.marks || self.is_kept() {
+            return None;
+        }
+        self.attempt_end(spec)
+    }
+
+    fn is_kept(&self) -> bool {
         matches!(&self.phase, Phase::Leaving(leaving) if leaving.keeps())
+    }
+
+    /// The result of `once` for a release at `now`. The second release, after `min_hold`, has none,
+    /// because somebody may have deleted it on purpose since the first.
+    pub(super) fn result_to_store(&self, spec: &CallSpec, now: Moment) -> Option<StoredResult> {
+        let once = spec.once.as_ref()?;
+        if !self.was_held() || self.is_kept() {
+            None
+        } else if self.omits_value() {
+            Some(once.result_without_value(now))
+        } else {
+            once.result(now)
+        }
+    }
+
+    /// The date of that result, which is the end of its function. After the lease, a ticket may lack
+    /// its mark although it has never stored anything, so each request then counts as the first.
+    pub(super) fn date_store(&self, now: Moment) -> Option<StoreDate> {
+        let Phase::Leaving(leaving) = &self.phase else {
+            return None;
+        };
+        let token = leaving.delivery.as_ref()?.token.get();
+        let (held, is_repeated) = if now < leaving.deadline {
+            (leaving.held, leaving.repeated)
+        } else {
+            (now.since(self.held_since), false)
+        };
+        Some(StoreDate {
+            micros: token.saturating_add(held.as_micros().try_into().unwrap_or(u64::MAX)),
+            counts_from: now,
+            is_repeated,
+        })
     }
 
     /// When the function ended, if the storage hasn't confirmed its result yet.
@@ -311,7 +351,7 @@ impl State {
     }
 
     /// Whether the release goes without the value, because the storage doesn't take it.
-    pub(super) fn omits_value(&self) -> bool {
+    fn omits_value(&self) -> bool {
         let omits =
             |leaving: &Leaving| leaving.delivery.as_ref().is_some_and(Delivery::omits_value);
         matches!(&self.phase, Phase::Leaving(leaving) if omits(leaving))
@@ -365,12 +405,15 @@ impl State {
 }
 
 /// One step: its input, the state, and the effects.
-pub(super) struct Step<'a> {
+pub(crate) struct Step<'a> {
     acquisition: &'a Acquisition,
     state: &'a mut State,
     now: Moment,
     timing: &'a Timing,
-    effects: Effects,
+    effects: &'a mut Effects,
+    /// The ticket's place before this step, and whether it blocked its key. The table has both.
+    place_before: Option<u64>,
+    blocked_key_before: bool,
     /// If the ticket has joined a queue: when the request was sent, its rank, and the rest of the holder's lease.
     joined: Option<(Moment, u64, Duration)>,
 }
@@ -379,20 +422,22 @@ impl<'a> Step<'a> {
     pub(super) fn new(
         acquisition: &'a Acquisition,
         state: &'a mut State,
-        now: Moment,
-        timing: &'a Timing,
+        (now, timing): (Moment, &'a Timing),
+        effects: &'a mut Effects,
     ) -> Self {
         Self {
             acquisition,
+            place_before: state.place(),
+            blocked_key_before: state.blocks_key(),
             state,
             now,
             timing,
-            effects: Effects::default(),
+            effects,
             joined: None,
         }
     }
 
-    pub(super) fn take(&mut self, input: Input) {
+    pub(crate) fn take(&mut self, input: Input) {
         let now = self.now;
         match input {
             Input::Started { last } => self.start(last),
@@ -478,17 +523,17 @@ impl<'a> Step<'a> {
         self.advance(false);
     }
 
-    pub(super) fn end(mut self) -> Effects {
-        let number = match self.state.phase {
-            Phase::Queued { number } => Some(number),
-            Phase::Acquiring { .. }
-            | Phase::Granted { .. }
-            | Phase::Held { .. }
-            | Phase::Lost { .. }
-            | Phase::Leaving(_)
-            | Phase::Done(_) => None,
-        };
-        let before = std::mem::replace(&mut self.state.listed, number);
+    /// Whether the step asks for this request. If so, the caller has to send it itself.
+    pub(crate) fn claim_request(&mut self, request: Request) -> bool {
+        self.effects.request.take_if(|it| *it == request).is_some()
+    }
+
+    /// Completes the effects with what the step has changed for the table.
+    pub(crate) fn end(self) -> &'a Effects {
+        let blocks_key = self.state.blocks_key();
+        self.effects.blocks_key = (blocks_key != self.blocked_key_before).then_some(blocks_key);
+        let before = self.place_before;
+        let number = self.state.place();
         self.effects.queue = match (number, self.joined) {
             (Some(number), Some((sent, rank, left))) => Some(QueueChange::Joined {
                 number,

@@ -40,6 +40,20 @@ pub(super) struct Sending<'a> {
     pub(super) keys: usize,
 }
 
+impl Sending<'_> {
+    /// What is left of a request that the server has answered with an error. A release may have
+    /// freed its lock. A failed acquire request has set no mark (`once/acquire_fast.lua`), and at
+    /// worst a lock that ends with its lease. It isn't withdrawn, because a server that refuses
+    /// writes would refuse that too, for as long as a shutdown waits.
+    pub(super) fn repeat_after_error(self) -> Repeat {
+        if self.is_release {
+            Repeat::Answered
+        } else {
+            Repeat::Untouched
+        }
+    }
+}
+
 /// The reply to a request that was sent alone or in a group.
 pub(super) enum Reply {
     /// See [`Outcome::Usual`].
@@ -171,10 +185,10 @@ impl RedisCallerConnection {
                 Outcome::Failed(error) if server_error::is_before_a_script(&error) => {
                     self.shared.refuses_batches(server_error::kind_of(&error));
                 }
-                Outcome::Again => return Err(Repeat::Answered),
+                Outcome::Again => return Err(sending.repeat_after_error()),
                 Outcome::Failed(error) => {
                     self.failed(error)?;
-                    return Err(Repeat::Answered);
+                    return Err(sending.repeat_after_error());
                 }
                 Outcome::Unreadable => return Err(self.not_for_us(&Value::Nil)),
             }
