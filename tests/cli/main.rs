@@ -18,6 +18,7 @@ mod recording;
 mod recording_files;
 mod releasing;
 mod replacing;
+mod replicas;
 mod resolving;
 mod results;
 mod servers;

@@ -157,7 +157,8 @@
 //! * A mark keeps the [`MarkLabel`] of its acquire request. But if the key has other marks, it
 //!   gets their header, or none if they have none, and [`AcquireReply::header`] returns that. A
 //!   holder's release with [`AttemptEnd::Interrupted`] sets the label again, because the mark may
-//!   have expired. A backend that ignores labels can't refuse another request at a mark.
+//!   have expired. A backend that ignores labels can't refuse another request at a mark, and no
+//!   call with a fingerprint gets the value of a mark that you resolve.
 
 mod caller_connection;
 mod capability;

@@ -327,7 +327,8 @@ pub enum LockError {
         /// [`LockError::is_inner`].
         inner: bool,
     },
-    /// Too few replicas confirmed the lock in time (`confirm_replicas`). The manager releases the lock in the background.
+    /// Too few replicas confirmed the lock in time (`confirm_replicas`), or the mark of a call with
+    /// `on_interrupted = "refuse"`. The function hasn't run, and the manager releases the lock.
     #[error(fmt = cause::not_replicated)]
     #[non_exhaustive]
     NotReplicated {

@@ -136,6 +136,12 @@ impl LockManager {
         }
     }
 
+    /// Waits until a failover would keep all that the backend has stored.
+    pub(crate) async fn confirm_writes(&self) -> Result<(), BackendError> {
+        let watchdog = self.watchdog();
+        watchdog.call(|backend| backend.confirm_writes()).await
+    }
+
     /// Describes the servers that store results.
     pub(crate) async fn describe_servers(&self) -> Result<Vec<Server>, BackendError> {
         self.watchdog()

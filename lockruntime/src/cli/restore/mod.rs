@@ -98,8 +98,25 @@ impl<'a, 'screen> Restore<'a, 'screen> {
 
     /// Ends the report. `gaps` says why entries may have been missing.
     pub(super) async fn finish(self, mut gaps: Vec<String>) -> Outcome {
-        gaps.extend(self.identity.find_change(self.target, "the target").await);
+        // No mark protects these results, so a failover that loses one makes its retry pay again.
+        // This comes first, because only an unchanged master's confirmation counts.
+        let unconfirmed = self.find_unconfirmed().await;
+        let change = self.identity.find_change(self.target, "the target").await;
+        gaps.extend(change.or(unconfirmed));
         self.report.finish(&gaps)
+    }
+
+    /// Waits for the target's replicas, also for what an earlier run has written.
+    async fn find_unconfirmed(&self) -> Option<String> {
+        if !self.writes || self.report.has_stopped_early() {
+            return None;
+        }
+        let error = self.target.confirm_writes().await.err()?;
+        Some(format!(
+            "the target's master has what was written, but its replicas may not, so a failover \
+             could lose it: {}",
+            explain_failure(&error)
+        ))
     }
 }
 

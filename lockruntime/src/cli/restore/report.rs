@@ -65,6 +65,10 @@ impl<'a, 'screen> Report<'a, 'screen> {
         self.tally.has_stopped_early = true;
     }
 
+    pub(super) fn has_stopped_early(&self) -> bool {
+        self.tally.has_stopped_early
+    }
+
     pub(super) fn finish(mut self, gaps: &[String]) -> Outcome {
         self.progress.erase(self.screen);
         if let Some(error) = self.output_error.take() {

@@ -2,7 +2,7 @@
 //! The requests of calls with `once` form their own groups, for `once/group.lua`.
 //!
 //! 1. Each request has its own outcome. If the call as a whole fails, each is repeated alone: by its caller if the script never began, or
-//!    else by the watchdog, as a request in doubt.
+//!    else by the watchdog.
 //! 2. The reply names its group, so that no other group takes it for its own if a proxy has lost a message.
 //! 3. A group has at most one request for each lock. If the server's clock goes back during the script, a second request could delete the
 //!    record that the first one has written, and then get the lock too. `prelude.lua` explains why.
