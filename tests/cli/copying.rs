@@ -388,14 +388,18 @@ async fn the_documented_permissions_and_scan_are_enough_and_no_password_is_print
         .raw()
         .run::<()>(&["ACL", "SETUSER", "locks", "+scan"]);
     let output = copy(&to, &from, &["--write"]);
-    assert_eq!(output.code, SUCCESS, "{output:?}");
+    assert_eq!(output.code, lockruntime::cli::NO_REPLY, "{output:?}");
     assert_eq!(store(&target.manager(), "boleto:1", 0).await, 7);
-    // Without INFO, neither check is possible, but the same address still shows the target.
-    for unchecked in ["run_id", "may evict keys"] {
+    // Without INFO, no check is possible, but the same address still shows the target.
+    for unchecked in ["run_id", "may evict keys", "its replicas may not"] {
         assert!(output.complaints.contains(unchecked), "{output:?}");
     }
     let itself = copy(&to, &to, &[]);
     assert_eq!(itself.code, USAGE_ERROR, "{itself:?}");
+    let raw = target.raw();
+    raw.run::<()>(&["ACL", "SETUSER", "locks", "+info"]);
+    let output = copy(&to, &from, &["--write"]);
+    assert_eq!(output.code, SUCCESS, "{output:?}");
     let mistyped = copy(&to, &from.replace("s3cret", "s3cret#s3cret"), &[]);
     let json = copy(&to, &from, &["--json"]);
     let misplaced = [

@@ -95,7 +95,10 @@ impl RedisServer {
         let raw = self.raw();
         timing::block_until("the replicas confirm", timing::timeout(), || {
             raw.run::<()>(&["PUBLISH", "probe", "1"]);
-            raw.run::<u32>(&["WAIT", &count.to_string(), "100"]) >= count
+            let confirmed = raw.run::<u32>(&["WAIT", &count.to_string(), "100"]);
+            // A cluster doesn't replicate that message, so a new master's log can still be empty.
+            let text: String = raw.run(&["INFO", "replication"]);
+            confirmed >= count && !text.contains(",offset=0,")
         });
     }
 

@@ -1,7 +1,7 @@
 //! The rights from the documentation.
 
 /// The ACL rule of `docs/backends/redis.md` after the user's name and password, for locks of this application, word by word.
-/// It leaves out `+info`, which only a quorum can't do without.
+/// It leaves out `+info` and `+wait`, which a plain lock on one Redis can do without.
 ///
 /// # Panics
 /// If the page has no such line.
@@ -14,7 +14,7 @@ pub fn documented_rights(app: &str, environment: &str) -> Vec<String> {
         .expect("the page has the line for the user `locks`");
     line.replace("shop:prod", &format!("{app}:{environment}"))
         .split(' ')
-        .filter(|right| *right != "+info")
+        .filter(|right| !matches!(*right, "+info" | "+wait"))
         .map(str::to_owned)
         .collect()
 }

@@ -26,10 +26,11 @@ pub(super) fn test_exists(test: &str) -> bool {
     let is_level = |name: &&str| ["read_committed", "repeatable_read"].contains(name);
     let mut names = test.rsplit("::").skip_while(is_level);
     let definition = format!("fn {}(", names.next().unwrap());
-    let file_name = format!("{}.rs", names.next().unwrap());
+    let module = names.next().unwrap();
+    let file_names = [format!("{module}.rs"), format!("{module}/mod.rs")];
     TEST_FILES
         .iter()
-        .filter(|file| file.ends_with(&file_name))
+        .filter(|file| file_names.iter().any(|name| file.ends_with(name)))
         .any(|file| fs::read_to_string(file).unwrap().contains(&definition))
 }
 

@@ -35,18 +35,20 @@ async fn pay_across_a_power_failure(setting: &str, is_checked: bool) -> u32 {
     let raw = server.raw();
     stall_rewrites(&raw);
     raw.run::<()>(&["BGSAVE"]);
-    let connect = |server: &RedisServer| {
-        let builder = server.manager_builder().check_durability(is_checked);
-        builder.build().unwrap()
-    };
+    let proxy = Proxy::before(&server.address());
+    let urls = [server.url_at(&proxy.address()), server.url()];
+    let [first, second] = urls.map(|url| {
+        let builder = calls::patient(manager_builder(&url));
+        move || builder.check_durability(is_checked).build().unwrap()
+    });
     let payments = async {
-        let first = connect(&server);
+        let first = first();
         drop(first.scope(pay(1)).await);
-        // A process that lives would store its result again.
-        first.shutdown(timing::timeout()).await;
+        // This imitates the death of its process, because the manager would store its result again.
+        proxy.refuse();
         server.cut_power();
         server.restart();
-        drop(connect(&server).scope(pay(1)).await);
+        drop(second().scope(pay(1)).await);
         CHARGES.with(|charges| charges.load(SeqCst))
     };
     CHARGES.scope(AtomicU32::new(0), payments).await
