@@ -34,11 +34,14 @@ struct Hooks {
 
 impl Hooks {
     fn receive(&self, event: &Event<'_>) {
-        let hook = match event {
-            Event::Waiting { .. } => &self.waiting,
-            Event::Released { lock, .. } if lock.key.as_str() == KEY => &self.released,
-            Event::Withdrawn { .. } => return self.is_withdrawn.store(true, SeqCst),
-            _ => return,
+        let is_withdrawn = matches!(event, Event::Withdrawn { .. });
+        self.is_withdrawn.fetch_or(is_withdrawn, SeqCst);
+        let hook = if matches!(event, Event::Waiting { .. }) {
+            &self.waiting
+        } else if matches!(event, Event::Released { lock, .. } if lock.key.as_str() == KEY) {
+            &self.released
+        } else {
+            return;
         };
         let reaction = hook.lock().unwrap().take();
         if let Some(react) = reaction {
