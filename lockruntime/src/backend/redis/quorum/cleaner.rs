@@ -197,7 +197,7 @@ mod tests {
     async fn a_full_cleaner_keeps_its_older_jobs_while_its_node_gets_no_requests() {
         // Nothing runs this backend, so it never connects.
         let client = redis::Client::open("redis://127.0.0.1:1").unwrap();
-        let backend = RedisBackend::from_client(&client, None).unwrap();
+        let backend = RedisBackend::from_client(&client, None, false).unwrap();
         let cleaner = Arc::new(Cleaner::new(backend.into_node()));
         let background = Background::default();
         let process = ProcessId::random();
