@@ -2,6 +2,7 @@
 
 use std::future::ready;
 
+use axum::http::StatusCode;
 use lockruntime::{LockError, OnInterrupted, Resolution, Resolved, start_effect};
 use tests::timing;
 
@@ -57,6 +58,21 @@ on_each_driver! {
         let replayed = timing::soon("it replays", request(&bank, &checked, &bank.db)).await;
         assert_eq!(replayed.unwrap().value, done.value);
         assert_eq!(bank.receipts().await, [done.value]);
+    }
+
+    async fn a_decline_is_stored_if_an_inner_transaction_has_committed(bank: Bank) {
+        #[lockruntime::distributed_lock(key = "<bank.key>:outer", once = "1h", on_interrupted = "refuse", ignore(bank))]
+        async fn decline(bank: &Bank) -> Result<StatusCode, LockError> {
+            let debit = bank.locks.lock(&bank.key).transaction(&bank.db, async |tx| tx.book(&bank.key).await);
+            debit.await?.unwrap();
+            start_effect().did_not_happen();
+            Ok(StatusCode::PAYMENT_REQUIRED)
+        }
+
+        for _ in 0..2 {
+            assert_eq!(bank.locks.scope(decline(&bank)).await.unwrap(), StatusCode::PAYMENT_REQUIRED);
+        }
+        assert_eq!(bank.receipts().await.len(), 1);
     }
 
     async fn a_transaction_that_commits_or_takes_its_effect_back_leaves_no_mark(bank: Bank) {

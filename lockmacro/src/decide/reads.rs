@@ -116,13 +116,20 @@ impl Reader {
                 if let (None, Some(name)) = (&it.qself, it.path.get_ident()) {
                     self.note(&name.unraw().to_string());
                 }
-                self.types.extend(name_type(it));
+                // `map(T::into)` passes a method, which reads no more than `amount.into()`.
+                if !name_item(it).contains(char::is_lowercase) {
+                    self.types.extend(name_type(it));
+                }
             }
-            // `T::clone(&amount)` reads no more than `amount.clone()`.
-            Expr::Call(it) if !it.args.is_empty() => {
-                let known_types = self.types.len();
+            Expr::Call(it) => {
                 self.read(&it.func);
-                self.types.truncate(known_types);
+                // `T::clone(&amount)` and `T::default()` say nothing of their type.
+                if let Expr::Path(function) = &*it.func
+                    && it.args.is_empty()
+                    && name_item(function) != "default"
+                {
+                    self.types.extend(name_type(function));
+                }
                 self.read_all(&it.args);
             }
             Expr::Struct(it) => {
@@ -313,6 +320,13 @@ fn name_type(expression: &ExprPath) -> Option<String> {
         None => return None,
     };
     Some(first.unraw().to_string())
+}
+
+/// The `CODE` of `C::CODE`.
+fn name_item(expression: &ExprPath) -> String {
+    let last = expression.path.segments.last();
+    last.map(|it| it.ident.unraw().to_string())
+        .unwrap_or_default()
 }
 
 /// The parts of an expression that binds no variables.

@@ -11,14 +11,15 @@
 //! 2. The attempt hasn't begun, so its release removes its mark. The call can thus be dropped at
 //!    any point.
 //! 3. A queued call takes a new ticket for each attempt. That follows a failover which has lost the
-//!    lock, obeys a shutdown, and lets the key's other callers have their turns.
+//!    lock, obeys a shutdown, and lets the key's other callers have their turns. It first waits for
+//!    the old ticket's release, because it would otherwise be refused by its own mark.
 //! 4. In a transaction, the refusal follows the search for its result, so a replay is never refused.
 
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::future::{self, Either, select};
+use futures_util::future::{self, Either, FutureExt, select};
 
 use super::lock_key::lock_key;
 use crate::acquisition::{Acquisition, CallSpec, FindCommit};
@@ -74,17 +75,9 @@ pub(super) async fn admit(
         let Err(obstacle) = check(watchdog, &guard, acquisition, find_commit.as_ref()).await else {
             return Ok(guard);
         };
-        let left = until.since(clock::now());
-        match obstacle {
-            // Invariant 3.
-            Obstacle::Passing(_) if left >= SHORTEST_RETRY => {
-                let mut next = Box::new(spec.clone());
-                next.wait = spec.wait.map(|_| left);
-                // A release in the background holds the next ticket back, so that it doesn't find
-                // this one's mark.
-                drop(guard);
-                guard = lock_key(watchdog, next).await?;
-            }
+        let may_retry = until.since(clock::now()) >= SHORTEST_RETRY;
+        let problem = match obstacle {
+            Obstacle::Passing(problem) if may_retry => problem,
             Obstacle::Passing(problem) | Obstacle::Final(problem) => {
                 acquisition.durability_problem.get_or_init(|| problem);
                 // Invariant 4.
@@ -97,6 +90,41 @@ pub(super) async fn admit(
                 }
                 return Ok(guard);
             }
+        };
+        // Invariant 3.
+        drop(guard);
+        let Some(left) = await_release(watchdog, acquisition, until).await else {
+            acquisition.report_backend_failure(&problem);
+            return Err(spec.failed(problem));
+        };
+        let mut next = Box::new(spec.clone());
+        next.wait = spec.wait.map(|_| left);
+        guard = lock_key(watchdog, next).await?;
+    }
+}
+
+/// Waits until the backend has confirmed that this ticket's mark is gone. Returns what is left of
+/// the call's wait, or `None` if that or a shutdown has come first.
+async fn await_release(
+    watchdog: &Watchdog,
+    acquisition: &Acquisition,
+    until: Moment,
+) -> Option<Duration> {
+    let mut released = pin!(acquisition.changed(|| (!acquisition.is_leaving()).then_some(())));
+    loop {
+        // The caller's runtime may have no timer.
+        let pause = watchdog.call(|_| Box::pin(clock::sleep(SHORTEST_RETRY).map(Ok)));
+        let is_released = match select(released.as_mut(), pin!(pause)).await {
+            Either::Left(_) => true,
+            Either::Right((Ok(()), _)) if !watchdog.is_shutting_down() => false,
+            Either::Right(_) => return None,
+        };
+        let left = until.since(clock::now());
+        if left < SHORTEST_RETRY {
+            return None;
+        }
+        if is_released {
+            return Some(left);
         }
     }
 }

@@ -173,7 +173,9 @@ impl LockManager {
         let key = key.target(self)?.key;
         #[cfg(feature = "testing")]
         if let Some(result) = crate::call::once::probe::answer_lookup(&key) {
-            return ResultLookup::parse(&key, result);
+            return result.map_or(Ok(ResultLookup::Missing), |it| {
+                ResultLookup::parse(&key, it)
+            });
         }
         self.look_up(&key).await
     }
@@ -202,7 +204,9 @@ impl LockManager {
         let key = key.target(self)?.key;
         #[cfg(feature = "testing")]
         if let Some(result) = crate::call::once::probe::answer_lookup(&key) {
-            return ResultLookup::parse(&key, result);
+            return result.map_or(Ok(ResultLookup::Missing), |it| {
+                ResultLookup::parse(&key, it)
+            });
         }
         let read_database = || self.committed(pool.database(), key.clone(), false);
         if let Some(result) = read_database().await? {

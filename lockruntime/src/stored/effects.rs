@@ -24,6 +24,7 @@ pub(crate) struct Effects {
     /// noted at the effect's start, because one in another task may outlive this function.
     inner_calls: Mutex<Vec<Arc<OnceCall>>>,
     /// The effects of all inner calls that weren't taken back, even if those calls have succeeded.
+    /// A transaction that has committed counts as one.
     inner_effects: AtomicU32,
     /// The macro has checked that the function itself calls `start_effect`.
     are_declared: AtomicBool,

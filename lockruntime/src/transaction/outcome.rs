@@ -88,6 +88,10 @@ impl Progress {
         struct AtEnd(Progress);
         impl Drop for AtEnd {
             fn drop(&mut self) {
+                // A retry of a caller would commit these writes again, so its decline must be stored.
+                if self.0.outcome() == TxOutcome::Committed {
+                    nesting::marked_calls().for_each(|call| call.effects.count_inner());
+                }
                 if !self.0.is_harmless() {
                     nesting::leave_behind(&(Arc::new(self.0.clone()) as _));
                 }

@@ -392,6 +392,8 @@ fn a_type_parameter_is_accounted_for_by_its_constant_or_by_ignore() {
             ("id; fingerprint = (sum, PhantomData::<C>)", "C"),
             ("id; fingerprint = (sum, type_name::<C>())", "C"),
             ("id; fingerprint = C::round(sum)", "C"),
+            ("id; fingerprint = sum.map(C::into)", "C"),
+            ("id; fingerprint = (sum, C::default())", "C"),
             ("id; fingerprint = Money::<C>::cents(sum)", "C"),
             ("id; fingerprint = (sum, #[cfg(a)] C::CODE)", "C"),
             ("id; fingerprint = (sum, stringify!(C::CODE))", "C"),

@@ -146,6 +146,10 @@ impl RedisShared {
                     if let Some(record) = self.topology.unused_record(&address, &trial::name()) {
                         server_info::check_default_user(&mut info, &connection, &record).await;
                     }
+                    let supervisor = self.topology.single();
+                    for problem in supervisor.iter().flat_map(|it| it.list_sentinel_problems()) {
+                        info.add("sentinels", CheckState::Warning, problem);
+                    }
                     match self.try_lock(&connection).await {
                         Ok(()) => info.add(
                             "lock",

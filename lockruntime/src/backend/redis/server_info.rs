@@ -7,10 +7,10 @@ use redis::{FromRedisValue, Value};
 
 use super::connect::{Connection, SideConnection};
 use super::durability::fsync::{Fsync, SET_BOTH, SHOW_OR_STATE};
+use super::durability::permissions::{WAIT_IS_REFUSED, may_wait};
 use super::durability::verdict::{
     File, REFUSALS, RETRY_REWRITE, STOP_EVICTION, TURN_ON, Verdict, WAIT,
 };
-use super::durability::wait_right::{WAIT_IS_REFUSED, may_wait};
 use super::info::{MEMORY, ROLE, VERSION};
 use super::{keys, reply, scan, server_error};
 use crate::backend::CheckState::{Bad, Good, Unknown, Warning};

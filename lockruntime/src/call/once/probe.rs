@@ -35,8 +35,16 @@ struct State {
     result: Option<Arc<[u8]>>,
     /// The value from which `result` was made, until the sample has read it.
     original: Option<Arc<Original>>,
+    lookups: Lookups,
     test: Caller,
     seen: Seen,
+}
+
+/// What a sample finds if it reads its call's result itself.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Lookups {
+    FindIt,
+    FindNothing,
 }
 
 #[derive(PartialEq, Eq)]
@@ -101,10 +109,12 @@ impl Probe {
         runtime: &Handle,
         result: Arc<[u8]>,
         original: Option<Arc<Original>>,
+        lookups: Lookups,
     ) -> Self {
         let state = Arc::new(Mutex::new(State {
             result: Some(result),
             original,
+            lookups,
             test: Caller::current(),
             seen: Seen::default(),
         }));
@@ -217,15 +227,15 @@ pub(super) fn compare_with_original<T: Serialize + DeserializeOwned>(copy: &T, j
     }
 }
 
-/// In a replay test, the result that the sample's call has found under this key. A repair reads it
-/// after that call was refused.
-pub(crate) fn answer_lookup(key: &LockKey) -> Option<StoredResult> {
+/// In a replay test, what the key of the sample's call has. A repair reads it after that call was
+/// refused.
+pub(crate) fn answer_lookup(key: &LockKey) -> Option<Option<StoredResult>> {
     let state = current()?;
     let mut state = lock(&state);
     let call = state.seen.calls.iter().find(|it| it.key == key.as_str())?;
     let result = StoredResult::new(state.result.as_ref()?, call.ttl);
     state.seen.has_looked_up = true;
-    Some(result)
+    Some((state.lookups == Lookups::FindIt).then_some(result))
 }
 
 /// Stops a sample whose work no stored result would have skipped.

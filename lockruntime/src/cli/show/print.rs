@@ -139,7 +139,7 @@ pub(super) fn write_summary(
         {
             writeln!(
                 screen.out,
-                "\nThe work is recorded as done. Calls with `once` don't run {left}.\nNote: {}.",
+                "\nThe work is recorded as done. It blocks calls with `once` {left}.\nNote: {}.",
                 report::UNKNOWN_REQUEST
             )?;
         } else {
@@ -159,7 +159,7 @@ pub(super) fn write_summary(
             writeln!(
                 screen.out,
                 "If its type doesn't read back all that it writes, correct the type first.\nTo \
-                 correct that function's value, unless it has `transaction`: {replace}"
+                 correct the stored value, unless it has `transaction`: {replace}"
             )?;
         }
     } else if let Some(mark) = &state.mark {

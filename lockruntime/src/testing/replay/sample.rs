@@ -9,7 +9,7 @@ use tokio::runtime::Handle;
 
 use super::{places, readable};
 use crate::call::once::original::{Original, hash_variant};
-use crate::call::once::probe::{Probe, ReadBack, SeenCall};
+use crate::call::once::probe::{Lookups, Probe, ReadBack, SeenCall};
 use crate::manager::LockManager;
 use crate::stored::{CallKind, RecordedHeader};
 
@@ -33,7 +33,7 @@ pub(super) struct Outcome {
 pub(super) enum Repair {
     Served,
     Refused,
-    /// The sample has panicked, or has returned no `Result`.
+    /// The sample has panicked, or has returned no `Result` that depends on the stored one.
     Unknown,
 }
 
@@ -82,10 +82,29 @@ pub(super) async fn run<R>(
     json: &str,
     original: Option<Arc<Original>>,
 ) -> Result<Outcome, String> {
+    let mut outcome = run_once(call, header, json, original, Lookups::FindIt).await?;
+    // The `Ok` may be that of a timeout, a task or a handler, around the call's refusal. Such a
+    // sample also returns it if there is nothing to serve.
+    if outcome.repair == Some(Repair::Served) {
+        let control = run_once(call, header, json, None, Lookups::FindNothing).await?;
+        if control.repair == Some(Repair::Served) {
+            outcome.repair = Some(Repair::Unknown);
+        }
+    }
+    Ok(outcome)
+}
+
+async fn run_once<R>(
+    call: &mut impl AsyncFnMut() -> R,
+    header: &RecordedHeader,
+    json: &str,
+    original: Option<Arc<Original>>,
+    lookups: Lookups,
+) -> Result<Outcome, String> {
     let Ok(runtime) = Handle::try_current() else {
         return Err("it needs a tokio runtime, such as that of `#[tokio::test]`".to_owned());
     };
-    let probe = Probe::install(&runtime, header.to_result(json), original);
+    let probe = Probe::install(&runtime, header.to_result(json), original, lookups);
     // The sample's plain locks need a manager too.
     let locks = LockManager::memory();
     let sample = locks.scope(async { Repair::of(&call().await) });

@@ -78,3 +78,16 @@ staged! { fn a_repair_needs_refuses_and_a_sample_that_returns_its_result():
         assert_fails(test.refuses(hidden), &["return the repair's `Result`"]).await;
     }
 }
+
+staged! { fn an_ok_around_a_refusal_is_no_repair():
+    RECORDING => {
+        replay(7).check(async || charge_earlier(5, 990).await).await;
+        let refused = async || repair(Flaw::ServesNobody, 5, "USD").await;
+        let changed = &["the fingerprint has changed"];
+        let limit = std::time::Duration::from_secs(60);
+        let timed = async || tokio::time::timeout(limit, refused()).await;
+        assert_fails(replay(7).check(timed), changed).await;
+        let handler = async || Ok::<_, ()>(refused().await.map_or(500, |_| 200));
+        assert_fails(replay(7).check(handler), changed).await;
+    }
+}

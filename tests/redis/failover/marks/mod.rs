@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use futures_util::future::{join, join_all};
 use lockruntime::{LockError, LockManager, LockManagerBuilder, OnInterrupted, start_effect};
-use tests::fault::{Fault, Link};
+use tests::fault::{Close, Fault, Link, Proxy};
 use tests::server::{Raw, Settings, manager_builder};
 use tests::{RedisServer, calls, logs, timing, wire};
 
@@ -232,4 +232,50 @@ async fn a_mark_that_the_master_lacks_is_not_confirmed_with_the_others() {
         tokio::join!(first, after("first", "lost"), after("lost", "last"), lose);
     first.unwrap();
     assert!(lost && last);
+}
+
+/// The proxy holds the first ticket's release back, as an outage does that outlasts its lease.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_queued_call_is_not_refused_by_the_mark_of_its_earlier_ticket() {
+    let (master, mut replica) = RedisServer::start_replicated();
+    let raw = master.raw();
+    let proxy = Proxy::before(&master.address());
+    let locks = checked(&master.url_at(&proxy.address())).lease(timing::lease());
+    let locks = locks.direct(false).build().unwrap();
+    let bank = Bank::default();
+    bank.pay(&locks, "early").await.unwrap();
+    replica.pause();
+    let outage = async {
+        await_mark(&raw, "own").await;
+        let [ticket]: [String; 1] = raw.run(&["ZRANGE", &marks("own"), "0", "-1"]);
+        drop(proxy.hang_up_at(move |request| request.is_script() && request.has(&ticket)));
+        let is_free = || !raw.has(&wire::record("own"));
+        timing::until("its lease has ended", timing::timeout(), is_free).await;
+        // A new ticket would now find the mark, and end the call.
+        timing::pass(timing::millis(2_000)).await;
+        proxy.heal();
+        replica.resume();
+    };
+    join(bank.pay(&locks, "own"), outage).await.0.unwrap();
+    assert_eq!(bank.charges(), 2);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_replica_that_returns_after_a_reconnection_counts_at_once() {
+    let (master, replica) = RedisServer::start_replicated();
+    let raw = master.raw();
+    let proxy = Proxy::before(&master.address());
+    let locks = checked(&master.url_at(&proxy.address())).build().unwrap();
+    let bank = Bank::default();
+    bank.pay(&locks, "early").await.unwrap();
+    drop(replica);
+    let is_alone = || raw.run::<String>(&["INFO"]).contains("connected_slaves:0");
+    timing::until("the master is alone", timing::timeout(), is_alone).await;
+    proxy.cut(Close::Reset);
+    bank.pay(&locks, "alone").await.unwrap();
+
+    let mut replica = RedisServer::start_replica_of(master.port());
+    master.await_replicas(1);
+    replica.pause();
+    bank.assert_unconfirmed(&locks, &raw, "new").await;
 }

@@ -113,6 +113,30 @@ async fn a_replica_that_is_never_promoted_does_not_confirm_in_place_of_the_other
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_sentinel_user_without_its_permissions_is_reported_and_a_deaf_one_starts_no_payment() {
+    let watching = Settings::default()
+        .line("user deaf on >pw resetchannels +sentinel")
+        .line(
+            "user blind on >pw allchannels +subscribe +sentinel|get-master-addr-by-name \
+             +sentinel|master +sentinel|sentinels +sentinel|myid",
+        );
+    let sentinel = Sentinel::with(&durable(), &watching, &[]);
+    sentinel.servers()[0].await_replicas(2);
+    let url = |user| sentinel.url_in(ENVIRONMENT) + "&sentinel_password=pw&sentinel_user=" + user;
+    let bank = Bank::default();
+    let blind = checked(&url("blind")).build().unwrap();
+    bank.pay(&blind, "blind").await.unwrap();
+    let deaf = checked(&url("deaf")).build().unwrap();
+    for (locks, advice) in [(&blind, "SENTINEL REPLICAS"), (&deaf, "+subscribe")] {
+        let is_reported = || async { format!("{:?}", locks.server_info().await).contains(advice) };
+        timing::until_async("doctor names the permission", is_reported).await;
+    }
+    let error = bank.pay(&deaf, "deaf").await.unwrap_err();
+    assert!(!error.is_retryable() && format!("{error:#}").contains("+subscribe"));
+    assert_eq!(bank.charges(), 1);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn one_of_two_replicas_is_enough_and_none_once_both_are_declared_down() {
     let mut sentinel = start_sentinel();
     let locks = checked(&sentinel.url_in(ENVIRONMENT)).build().unwrap();

@@ -6,6 +6,8 @@
 #[cfg(feature = "cluster")]
 mod cluster;
 mod connection;
+#[cfg(feature = "sentinel")]
+mod denials;
 mod endpoint;
 mod failure;
 mod framing;

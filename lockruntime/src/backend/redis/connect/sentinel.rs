@@ -28,6 +28,7 @@ use futures_util::stream::{FuturesUnordered, StreamExt};
 use redis::{Msg, Pipeline, RedisError, Value};
 use tokio::sync::{Notify, watch};
 
+use super::denials::Denials;
 use super::endpoint::CONNECT_TIMEOUT;
 use super::endpoint::Endpoint;
 use super::failure::Failure;
@@ -36,6 +37,7 @@ use super::queries::Queries;
 use super::replica_views::ReplicaViews;
 use super::subscriber;
 use crate::backend::BackendErrorKind;
+use crate::backend::redis::durability::permissions::{HIDES_REPLICAS, IS_DEAF};
 use crate::backend::redis::durability::promotion::Replica;
 use crate::backend::redis::reply::{self, field};
 use crate::backend::redis::server_error;
@@ -75,6 +77,7 @@ pub(in crate::backend::redis) struct Sentinels {
     server: Endpoint,
     known: watch::Sender<Known>,
     pub(super) replicas: ReplicaViews,
+    pub(super) denials: Denials,
     /// An announcement should be checked soon.
     check: Notify,
     queries: Queries,
@@ -209,6 +212,7 @@ impl Sentinels {
             server,
             known: watch::Sender::default(),
             replicas: ReplicaViews::default(),
+            denials: Denials::default(),
             check: Notify::new(),
             queries: Queries::default(),
         }
@@ -401,6 +405,9 @@ impl Sentinels {
             return Err(Failure::NoSentinel(None));
         }
         ids.extend(own_id);
+        let is_denied =
+            server_error::in_reply(replicas).is_some_and(|it| server_error::is_withheld(&it));
+        (self.denials).note(&sentinel.address, HIDES_REPLICAS, is_denied);
         let others = reply::sequence(others).map(|others| {
             let addresses = others.iter().filter_map(|other| {
                 let text = |name| field(other, name).and_then(reply::text);
@@ -507,9 +514,11 @@ impl Sentinels {
         while is_named() {
             let connecting = async {
                 let (mut connection, session) = sentinel.listen().await?;
-                connection
-                    .subscribe(&["+switch-master", "+selected-slave"])
-                    .await?;
+                let channels = ["+switch-master", "+selected-slave"];
+                let subscribed = connection.subscribe(&channels).await;
+                let is_denied = subscribed.as_ref().is_err_and(server_error::is_withheld);
+                self.denials.note(&sentinel.address, IS_DEAF, is_denied);
+                subscribed?;
                 Ok::<_, Failure>((connection, session))
             };
             let limit = CONNECT_TIMEOUT.max(self.queries.timeout());
@@ -532,6 +541,7 @@ impl Sentinels {
             clock::sleep(PAUSE).await;
         }
         // invariant 3
+        self.denials.forget(&sentinel.address);
         lock(&self.sentinels).retain(|one| one.address != sentinel.address);
         Arc::clone(&sentinel.address)
     }

@@ -13,13 +13,16 @@
 //! 5. A mark is only safe without a confirmation if the URL names one server, that server has no
 //!    replica, and it has granted the lock. A call that is older than the connection may have its
 //!    lock from another server.
+//! 6. After a restart or a failover, the replicas attach later than we look. So a server doesn't
+//!    count as alone if it was promoted, or once any look has seen a replica.
 
 pub(super) mod fsync;
+pub(super) mod permissions;
 pub(super) mod promotion;
 pub(super) mod verdict;
-pub(super) mod wait_right;
 
 use std::pin::pin;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -51,6 +54,8 @@ pub(super) struct Monitor {
     is_started: watch::Sender<bool>,
     latest: watch::Sender<Option<Look>>,
     may_wait: OnceLock<bool>,
+    /// Invariant 6.
+    expects_replicas: AtomicBool,
 }
 
 /// What the looks at the server of one connection share.
@@ -197,13 +202,13 @@ impl Monitor {
         PAUSE_WITHOUT_PASS
     }
 
-    /// Tries `WAIT` after the first pass. Returns `true` once if the server refuses it.
-    pub(super) async fn find_refused_wait(&self, looks: &mut Looks<'_>) -> bool {
+    /// Tries `WAIT` after the first pass. Returns only once whether the server takes it.
+    pub(super) async fn try_wait_once(&self, looks: &mut Looks<'_>) -> Option<bool> {
         if !self.has_pass() || self.may_wait.get().is_some() {
-            return false;
+            return None;
         }
-        let answer = wait_right::may_wait(&mut looks.side).await;
-        answer.is_some_and(|may_wait| !self.may_wait.get_or_init(|| may_wait))
+        let may_wait = permissions::may_wait(&mut looks.side).await?;
+        Some(*self.may_wait.get_or_init(|| may_wait))
     }
 
     fn record(&self, looks: &Looks<'_>, text: &str) {
@@ -224,12 +229,19 @@ impl Monitor {
             file,
             replication_id: info::field(text, "master_replid").map(str::to_owned),
         });
+        let replicas = info::field(text, "connected_slaves");
+        if replicas.is_some_and(|count| count != "0") || info::was_promoted(text) == Some(true) {
+            self.expects_replicas.store(true, Ordering::Relaxed);
+        }
+        let is_alone = looks.is_in_url
+            && replicas == Some("0")
+            && !self.expects_replicas.load(Ordering::Relaxed);
         self.latest.send_replace(Some(Look {
             connection: Arc::clone(&connection.liveness),
             address: connection.address().to_owned(),
             known_file: run_id.map(str::to_owned).zip(earlier).or(known),
             passes: verdict.passes(),
-            is_alone: looks.is_in_url && info::field(text, "connected_slaves") == Some("0"),
+            is_alone,
             since: looks.since,
             verdict,
         }));

@@ -6,7 +6,8 @@
 //!    master's `INFO` shows in sync counts too.
 //! 2. Sentinel promotes the best priority, and then the highest offset. A cluster prefers the
 //!    highest offset. So one replica of the best priority has to confirm. `WAIT` doesn't say who
-//!    has, so each linked replica of a worse priority adds one.
+//!    has, so each linked replica of a worse priority adds one. So does each replica in sync beyond
+//!    those of the best priority, because Sentinel may not list it, or not reach it.
 //! 3. Sentinel also promotes a replica that has never been in sync, if it has no other. A new or
 //!    restarted one doesn't count, because no wait could give it the earlier marks. But the old
 //!    master of a planned failover looks the same, and has those marks. So they all count for a
@@ -27,7 +28,7 @@ use crate::backend::redis::reply;
 /// For a URL that names one server. Nobody tells us whom a failover would choose.
 pub(in crate::backend::redis) fn count_needed_by_url(info: &str) -> usize {
     let hides_replicas = field(info, "connected_slaves").is_none();
-    usize::from(hides_replicas || list_online(info).next().is_some())
+    usize::from(hides_replicas || count_online(info) > 0)
 }
 
 /// A replica as one sentinel sees it.
@@ -37,6 +38,8 @@ pub(in crate::backend::redis) struct Replica {
     /// The lowest wins. `None` if it is never promoted.
     priority: Option<u64>,
     is_linked: bool,
+    /// It is known to have lost its link. A replica that the sentinel hasn't asked yet is neither.
+    is_cut_off: bool,
     is_in_first_sync: bool,
     is_down: bool,
 }
@@ -60,6 +63,7 @@ impl Replica {
         Self {
             priority: (priority > 0).then_some(priority),
             is_linked: text("master-link-status") == Some("ok"),
+            is_cut_off: number("master-link-down-time").is_some_and(|millis| millis > 0),
             is_in_first_sync: text("master-link-down-time").is_some_and(|it| it.starts_with('-')),
             is_down: has_never_replied || text("flags").is_some_and(|it| it.contains("s_down")),
         }
@@ -91,8 +95,13 @@ pub(in crate::backend::redis) fn count_needed_by_sentinel(
     // Rule 2.
     let best = counting.clone().filter_map(|it| it.priority).min();
     let is_worse = |it: &&Replica| it.is_linked && (best.is_none() || it.priority != best);
-    let worse = counting.filter(is_worse).count();
-    if best.is_some() || count_in_sync(info) > worse {
+    let worse = counting.clone().filter(is_worse).count();
+    let in_sync = count_in_sync(info);
+    if best.is_some() {
+        let may_be_in_sync = |it: &&Replica| it.priority == best && !it.is_down && !it.is_cut_off;
+        let unknown = in_sync.saturating_sub(counting.filter(may_be_in_sync).count());
+        1 + worse.max(unknown)
+    } else if in_sync > worse {
         1 + worse
     } else {
         0
@@ -113,6 +122,11 @@ pub(in crate::backend::redis) fn count_needed_in_cluster(
             if (*first..=*last).contains(&slot.into()))
     });
     usize::from(!has_no_replica || count_in_sync(info) > 0)
+}
+
+/// No wait can get more confirmations than this, unless another replica attaches.
+pub(in crate::backend::redis) fn count_online(info: &str) -> usize {
+    list_online(info).count()
 }
 
 fn list_online(info: &str) -> impl Iterator<Item = &str> {
@@ -172,6 +186,20 @@ mod tests {
             (&[BACKUP], 0),
         ] {
             assert_eq!(count(IN_SYNC, replicas, USUAL), needed, "{replicas:?}");
+        }
+    }
+
+    #[test]
+    fn a_replica_in_sync_that_the_list_does_not_explain_may_be_a_worse_one() {
+        let unreachable_backup = "slave-priority=0 master-link-status=ok flags=s_down,slave";
+        for (info, replicas, needed) in [
+            (IN_SYNC.to_owned(), &[CUT][..], 2),
+            (IN_SYNC.to_owned(), &[CUT, unreachable_backup], 2),
+            (IN_SYNC.repeat(2), &[LINKED], 2),
+            (IN_SYNC.to_owned(), &[LINKED, CUT], 1),
+            (format!("{IN_SYNC}{HUNG}"), &[LINKED, DOWN], 1),
+        ] {
+            assert_eq!(count(&info, replicas, USUAL), needed, "{replicas:?}");
         }
     }
 

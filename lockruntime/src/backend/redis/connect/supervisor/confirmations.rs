@@ -28,8 +28,8 @@ use super::{Source, Supervisor};
 use crate::backend::redis::connect::cluster::slot_of;
 use crate::backend::redis::connect::connection::Connection;
 use crate::backend::redis::connect::side_connection::SideConnection;
+use crate::backend::redis::durability::permissions::{IS_DEAF, WAIT_IS_REFUSED};
 use crate::backend::redis::durability::promotion;
-use crate::backend::redis::durability::wait_right::WAIT_IS_REFUSED;
 use crate::backend::redis::{info, keys, reply, server_error};
 use crate::backend::{BackendError, BackendErrorKind};
 use crate::os::clock::{self, millis_up};
@@ -38,6 +38,8 @@ use crate::token::OwnerToken;
 
 /// How long one batch waits. A replica that lags by more never confirms.
 const WAIT_LIMIT: Duration = Duration::from_secs(2);
+/// The limit while too few replicas are online. The batch then mostly waits for `n` to change.
+const SHORT_WAIT_LIMIT: Duration = Duration::from_millis(250);
 const LARGEST_BATCH: usize = 4_096;
 /// The pause before a batch is repeated for a reason that only time removes.
 const PAUSE: Duration = Duration::from_millis(20);
@@ -160,6 +162,7 @@ struct Batches<'a> {
     /// How many replicas the last batch has needed, and how many have confirmed it.
     needed: usize,
     have: usize,
+    online: usize,
     /// Whether a replica has ever confirmed a batch that needed one.
     has_confirmed: bool,
     is_paused: bool,
@@ -173,6 +176,7 @@ impl<'a> Batches<'a> {
             side: SideConnection::beside(connection),
             needed: 0,
             have: 0,
+            online: 0,
             has_confirmed: false,
             is_paused: false,
         }
@@ -211,8 +215,13 @@ impl<'a> Batches<'a> {
         }
         commands.add_command(build_write(&last));
         let asked = self.needed;
+        let limit = if asked > self.online {
+            SHORT_WAIT_LIMIT
+        } else {
+            WAIT_LIMIT
+        };
         if asked > 0 {
-            commands.cmd("WAIT").arg(asked).arg(millis_up(WAIT_LIMIT));
+            commands.cmd("WAIT").arg(asked).arg(millis_up(limit));
         }
         // This reply can be large, and only matters while no replica confirms.
         let asks_for_slots = self.supervisor.is_in_cluster() && self.have == 0;
@@ -221,7 +230,7 @@ impl<'a> Batches<'a> {
         }
         commands.cmd("INFO").arg("replication");
 
-        let replies = self.side.send(&commands, WAIT_LIMIT).await?;
+        let replies = self.side.send(&commands, limit).await?;
         let mut replies = replies.ok_or_else(|| closed(address))?.into_iter();
         let mut next = || replies.next().unwrap_or(Value::Nil);
         // Invariant 1.
@@ -273,6 +282,12 @@ impl<'a> Batches<'a> {
             return Ok(false);
         };
         self.needed = needed;
+        self.online = promotion::count_online(&info);
+        // An old master's remaining replica confirms marks until it follows the new one.
+        if needed > 0 && self.supervisor.misses_failovers() {
+            let message = format!("Redis at {address}: {IS_DEAF}");
+            return Err(BackendError::new(BackendErrorKind::Permission, message));
+        }
         self.conclude(asked)
     }
 
@@ -306,10 +321,13 @@ impl<'a> Batches<'a> {
         if asked < needed {
             return Ok(false);
         }
-        let problem = format!(
+        let mut problem = format!(
             "has its latest writes on only {have} of the {needed} replicas that a failover needs; \
              check INFO replication on each, and keep two replicas, so that one may fail"
         );
+        for advice in self.supervisor.list_sentinel_problems() {
+            problem = format!("{problem}. Also, {advice}");
+        }
         // Queued calls wait without an error, so nothing else would explain the pause.
         if !std::mem::replace(&mut self.is_paused, true) {
             self.supervisor.emit_problem(format!(

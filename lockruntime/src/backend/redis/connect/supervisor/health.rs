@@ -12,8 +12,8 @@ use crate::backend::redis::connect::health_check::query;
 use crate::backend::redis::connect::side_connection::SideConnection;
 use crate::backend::redis::durability::Looks;
 use crate::backend::redis::durability::fsync::Fsync;
+use crate::backend::redis::durability::permissions::{IS_DEAF, WAIT_IS_REFUSED, may_wait};
 use crate::backend::redis::durability::verdict::Verdict;
-use crate::backend::redis::durability::wait_right::{WAIT_IS_REFUSED, may_wait};
 use crate::backend::{BackendError, BackendErrorKind};
 use crate::health::{Finding, Health};
 use crate::os::clock;
@@ -68,12 +68,27 @@ impl Supervisor {
         let mut looks = Looks::new(connection, self.is_in_url());
         loop {
             let pause = self.durability.renew(&mut looks).await;
-            if self.durability.find_refused_wait(&mut looks).await {
-                self.emit_problem(WAIT_IS_REFUSED);
+            if let Some(may_wait) = self.durability.try_wait_once(&mut looks).await {
+                let mut problems = self.list_sentinel_problems();
+                problems.extend((!may_wait).then_some(WAIT_IS_REFUSED));
+                problems.into_iter().for_each(|it| self.emit_problem(it));
             }
             looks.rest();
             clock::sleep(pause).await;
         }
+    }
+
+    /// Names the permissions that the sentinels deny, and that calls which refuse need.
+    pub(in crate::backend::redis) fn list_sentinel_problems(&self) -> Vec<&'static str> {
+        match &self.source {
+            Source::Server(_) => Vec::new(),
+            #[cfg(feature = "sentinel")]
+            Source::Master(sentinels) => sentinels.denials.list(),
+        }
+    }
+
+    pub(super) fn misses_failovers(&self) -> bool {
+        self.list_sentinel_problems().contains(&IS_DEAF)
     }
 
     pub(super) fn emit_problem(&self, problem: impl Into<String>) {

@@ -1,4 +1,4 @@
-//! Finds out whether a server takes `WAIT`, before a replica makes a payment depend on that.
+//! The permissions that a payment needs once its master has a replica. They are reported before then.
 
 use std::time::Duration;
 
@@ -10,8 +10,15 @@ use crate::backend::redis::server_error;
 pub(in crate::backend::redis) const WAIT_IS_REFUSED: &str = "WAIT is refused, so calls with \
     on_interrupted = \"refuse\" can't start while this master has a replica. On each master and \
     replica, give the user +wait, and let any proxy pass that command on";
+pub(in crate::backend::redis) const IS_DEAF: &str = "a sentinel refuses the subscription to its \
+    failovers, so calls with on_interrupted = \"refuse\" can't start while this master has a \
+    replica. On each sentinel, give sentinel_user +subscribe &+switch-master &+selected-slave";
+#[cfg(feature = "sentinel")]
+pub(in crate::backend::redis) const HIDES_REPLICAS: &str = "a sentinel refuses SENTINEL REPLICAS, \
+    so calls with on_interrupted = \"refuse\" pause for as long as no replica confirms, even \
+    without any. On each sentinel, give sentinel_user +sentinel";
 
-/// `None` if there is no answer.
+/// Whether the server takes `WAIT`. `None` if there is no answer.
 pub(in crate::backend::redis) async fn may_wait(side: &mut SideConnection) -> Option<bool> {
     let mut command = Pipeline::new();
     command.cmd("WAIT").arg(0).arg(1);
