@@ -139,12 +139,16 @@ async fn a_call_that_times_out_during_its_own_event_gets_no_heartbeats() {
     let site = Site::start().await;
     let _ahead = site.queue_another();
     let hooks = Arc::clone(&site.hooks);
+    // The manager catches a panic of its callback.
+    let (report, reported) = std::sync::mpsc::channel();
     *site.hooks.waiting.lock().unwrap() = Some(Box::new(move || {
         let is_withdrawn = || hooks.is_withdrawn.load(SeqCst);
         timing::block_until("it times out", timing::timeout(), is_withdrawn);
+        report.send(()).unwrap();
     }));
     let call = site.locks.lock(KEY).wait(timing::millis(500)).acquire();
     assert_matches!(call.await, Err(LockError::WaitTimedOut { .. }));
+    assert_eq!(reported.try_recv(), Ok(()));
     site.assert_no_heartbeats().await;
 }
 
