@@ -305,7 +305,9 @@ impl RedisShared {
                 request.patience.reply_by,
             );
             if let Err(error) = confirmed.await {
-                return AcquireReply::new(Err(error), executed);
+                let mut reply = AcquireReply::new(Err(error), executed);
+                reply.was_granted = true;
+                return reply;
             }
         }
         AcquireReply::new(Ok(acquired), 0)
