@@ -248,7 +248,7 @@ async fn a_queued_call_is_not_refused_by_the_mark_of_its_earlier_ticket() {
     let outage = async {
         await_mark(&raw, "own").await;
         let [ticket]: [String; 1] = raw.run(&["ZRANGE", &marks("own"), "0", "-1"]);
-        drop(proxy.hang_up_at(move |request| request.is_script() && request.has(&ticket)));
+        drop(proxy.refuse_requests(move |request| request.is_script() && request.has(&ticket)));
         let is_free = || !raw.has(&wire::record("own"));
         timing::until("its lease has ended", timing::timeout(), is_free).await;
         // A new ticket would now find the mark, and end the call.

@@ -120,7 +120,7 @@ async fn a_sentinel_user_without_its_permissions_is_reported_and_a_deaf_one_star
             "user blind on >pw allchannels +subscribe +sentinel|get-master-addr-by-name \
              +sentinel|master +sentinel|sentinels +sentinel|myid",
         );
-    let sentinel = Sentinel::with(&durable(), &watching, &[]);
+    let mut sentinel = Sentinel::with(&durable(), &watching, &[]);
     sentinel.servers()[0].await_replicas(2);
     let url = |user| sentinel.url_in(ENVIRONMENT) + "&sentinel_password=pw&sentinel_user=" + user;
     let bank = Bank::default();
@@ -134,6 +134,13 @@ async fn a_sentinel_user_without_its_permissions_is_reported_and_a_deaf_one_star
     let error = bank.pay(&deaf, "deaf").await.unwrap_err();
     assert!(!error.is_retryable() && format!("{error:#}").contains("+subscribe"));
     assert_eq!(bank.charges(), 1);
+
+    sentinel.sentinels[0].kill();
+    for raw in sentinel.sentinels[1..].iter().map(RedisServer::raw) {
+        raw.run::<()>(&["ACL", "SETUSER", "deaf", "allchannels", "+subscribe"]);
+    }
+    let pays = || async { bank.pay(&deaf, "deaf").await.is_ok() };
+    timing::until_async("no running sentinel denies it", pays).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -512,17 +512,20 @@ impl Sentinels {
             }
         };
         while is_named() {
+            let mut is_denied = false;
             let connecting = async {
                 let (mut connection, session) = sentinel.listen().await?;
                 let channels = ["+switch-master", "+selected-slave"];
                 let subscribed = connection.subscribe(&channels).await;
-                let is_denied = subscribed.as_ref().is_err_and(server_error::is_withheld);
-                self.denials.note(&sentinel.address, IS_DEAF, is_denied);
+                is_denied = subscribed.as_ref().is_err_and(server_error::is_withheld);
                 subscribed?;
                 Ok::<_, Failure>((connection, session))
             };
             let limit = CONNECT_TIMEOUT.max(self.queries.timeout());
-            if let Some(Ok((connection, session))) = clock::within(limit, connecting).await {
+            let connected = clock::within(limit, connecting).await;
+            // A sentinel that is gone denies nothing, or its last denial would stop payments for good.
+            self.denials.note(&sentinel.address, IS_DEAF, is_denied);
+            if let Some(Ok((connection, session))) = connected {
                 self.add(&sentinel);
                 let each = |message: &Msg| self.receive(message, found.is_none());
                 let listening = pin!(subscriber::listen(
