@@ -109,6 +109,11 @@ async fn no_timeout_of_the_role_makes_an_optional_migration_an_error() {
     let (_, mut backup) = database_at("names_timeouts", 4);
     let owner = owners_url("names_timeouts");
     let mut sql = SERVER.sql("names_timeouts");
+    // with a lock in use, migration 5 tries for longer than the timeout
+    sql.run(
+        "INSERT INTO lockruntime.locks (last, expires, id, key)
+         SELECT 1, lockruntime.clock() + 3600000000, sha256(k), k FROM convert_to('x', 'UTF8') AS k",
+    );
     let timeouts =
         "SELECT name FROM pg_settings WHERE name IN ('statement_timeout', 'transaction_timeout')";
     for (table, last) in [("marks", "4"), ("results", "5")] {
