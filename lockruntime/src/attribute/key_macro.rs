@@ -10,7 +10,7 @@
 /// ```
 /// use lockruntime::{LockError, LockManager, distributed_lock, key};
 ///
-/// #[distributed_lock(key = "boleto:<id>", once = "24h", on_interrupted = "run", mode = "reject")]
+/// #[distributed_lock(key = "boleto:<id>", once = "forever", on_interrupted = "run", mode = "reject")]
 /// async fn pay(id: &str) -> Result<(), LockError> {
 ///     Ok(())
 /// }

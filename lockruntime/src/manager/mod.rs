@@ -344,7 +344,7 @@ impl LockManager {
     ///
     /// use lockruntime::{LockError, LockManager, distributed_lock};
     ///
-    /// #[distributed_lock(key = "boleto:<id>", once = "24h", on_interrupted = "refuse")]
+    /// #[distributed_lock(key = "boleto:<id>", once = "forever", on_interrupted = "refuse")]
     /// async fn pay(id: u64) -> Result<u64, LockError> {
     ///     lockruntime::start_effect();
     ///     tokio::time::sleep(Duration::from_millis(50)).await; // the bank

@@ -54,7 +54,7 @@ use crate::telemetry::in_current_span;
 /// use lockruntime::web::RunToEnd;
 /// use lockruntime::{LockError, LockManager, distributed_lock};
 ///
-/// #[distributed_lock(key = "boleto:<id>", once = "24h", on_interrupted = "run")]
+/// #[distributed_lock(key = "boleto:<id>", once = "forever", on_interrupted = "run")]
 /// async fn pay(Path(id): Path<u64>) -> Result<String, LockError> {
 ///     Ok(format!("boleto {id} is paid"))
 /// }

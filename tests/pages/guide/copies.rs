@@ -176,6 +176,7 @@ fn the_code_of_within_is_tested() {
     Page::read("lockruntime/src/docs/guide/within.md")
         .file("examples/within/src/payments.rs")
         .file("tests/pages/guide/services/payments/mod.rs")
+        .file("tests/pages/guide/within_batch.rs")
         .file("tests/pages/guide/code/with_sqlx.rs")
         .assert_same();
 }

@@ -8,6 +8,7 @@ mod instance;
 mod set_up;
 mod snippets;
 mod table;
+mod within_batch;
 mod within_service;
 
 use sqlx::PgPool;

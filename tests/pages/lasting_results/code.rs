@@ -32,7 +32,7 @@ pub(super) struct Receipt {
     key = "invoice:<id>",
     once = "forever",
     on_interrupted = "refuse",
-    fingerprint = (user.id, amount),
+    fingerprint = (user.id, amount.cents, amount.currency),
     fingerprint_extra(coupon), // Added later.
     ignore(bank),
     wait = "8s"
@@ -91,7 +91,8 @@ pub(super) async fn pay(
         return Err(refusal.into());
     };
 
-    let mut forms = vec![RequestFingerprint::of(&(user.id, amount)).extra("coupon", coupon)];
+    let today = RequestFingerprint::of(&(user.id, amount.cents, amount.currency));
+    let mut forms = vec![today.extra("coupon", coupon)];
     // The old form can't express other requests, so it would take euros for dollars.
     if amount.currency == Currency::Usd && coupon.is_none() {
         let cents = amount.cents;

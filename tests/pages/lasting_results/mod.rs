@@ -36,19 +36,24 @@ fn user(id: u64) -> User {
     User { id, email }
 }
 
+/// What the fingerprint of `charge` has when user 1 pays `USD`.
+const REQUEST: (u64, u64, Currency) = (1, USD.cents, USD.currency);
+/// The same request, from when the fingerprint had the whole `Money`.
+const OLD_REQUEST: (u64, Cents) = (1, Cents { cents: USD.cents });
+
 /// An earlier version of `charge`, for user 1, with the fingerprint and the receipt of its time.
 #[distributed_lock(
     key = "invoice:<id>",
     once = "forever",
     on_interrupted = "run",
-    fingerprint = (1, &amount),
+    fingerprint = &request,
     ignore(bank, receipt),
     result_name = "charge"
 )]
 async fn charge_earlier(
     bank: &Bank,
     id: u64,
-    amount: impl Serialize,
+    request: impl Serialize,
     mut receipt: Value,
 ) -> Result<Value, PayError> {
     let number = bank.book(format!("charge {id}")).await?;
@@ -84,7 +89,9 @@ async fn the_later_coupon_keeps_earlier_receipts_and_refuses_other_requests() {
     let bank = &Bank::default();
     let retries = async {
         let before_coupons = json!({ "amount": USD });
-        charge_earlier(bank, 1, USD, before_coupons).await.unwrap();
+        charge_earlier(bank, 1, REQUEST, before_coupons)
+            .await
+            .unwrap();
         let edited = User {
             email: "new@example.com".to_owned(),
             ..user(1)
@@ -110,10 +117,12 @@ async fn the_repair_serves_every_group_and_refuses_another_amount_currency_or_us
         let anna = &user(1);
         let retries = async {
             let old_receipt = || json!({ "cents": 1_000 });
-            charge_earlier(bank, 1, Cents { cents: 1_000 }, old_receipt())
+            charge_earlier(bank, 1, OLD_REQUEST, old_receipt())
                 .await
                 .unwrap();
-            charge_earlier(bank, 2, USD, old_receipt()).await.unwrap();
+            charge_earlier(bank, 2, REQUEST, old_receipt())
+                .await
+                .unwrap();
             charge(bank, anna, 3, USD, None).await.unwrap();
             let in_euros = charge(bank, anna, 4, EUR, Some("XMAS")).await.unwrap();
             // Without the repair, each earlier group has its own error.
@@ -159,7 +168,7 @@ async fn the_repair_serves_no_result_that_lacks_a_fingerprint_or_has_another_fun
     let locks = &lockruntime::LockManager::memory();
     let bank = &Bank::default();
     locks.scope(without_fingerprint(1)).await.unwrap();
-    let text = lockruntime::fingerprint(&(1, USD)).unwrap();
+    let text = lockruntime::fingerprint(&REQUEST).unwrap();
     let nameless = locks.lock("invoice:2").once(DAY).fingerprint(&text);
     let nameless = nameless.on_interrupted(OnInterrupted::Run);
     let stored = nameless.run(async { Ok::<_, ()>(json!({ "number": 7 })) });
@@ -216,8 +225,7 @@ async fn erasure_works_on_each_form_of_receipt_and_waits_for_an_unknown_outcome(
     let bank = &Bank::default();
     let anna = &user(1);
     let erasure = async {
-        let old = Cents { cents: 1_000 };
-        charge_earlier(bank, 1, old, json!({ "cents": 1_000 }))
+        charge_earlier(bank, 1, OLD_REQUEST, json!({ "cents": 1_000 }))
             .await
             .unwrap();
         charge(bank, anna, 2, USD, None).await.unwrap();
@@ -242,8 +250,7 @@ async fn an_old_receipt_is_served_and_refunded_and_erasure_covers_each_round() {
     let [first, second] = [0, 1].map(|round| Payment { invoice: 7, round });
     let pay = async |id, coupon| pay_round(locks, bank, anna, id, USD, coupon).await;
     let story = async {
-        let old = Cents { cents: 1_000 };
-        charge_earlier(bank, 7, old, json!({ "cents": 1_000 }))
+        charge_earlier(bank, 7, OLD_REQUEST, json!({ "cents": 1_000 }))
             .await
             .unwrap();
         refund(locks, bank, first).await.unwrap();

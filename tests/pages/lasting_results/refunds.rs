@@ -117,7 +117,8 @@ async fn pay(
         return Err(refusal.into());
     };
 
-    let mut forms = vec![RequestFingerprint::of(&(user.id, amount)).extra("coupon", coupon)];
+    let today = RequestFingerprint::of(&(user.id, amount.cents, amount.currency));
+    let mut forms = vec![today.extra("coupon", coupon)];
     // The old form can't express other requests, so it would take euros for dollars.
     if amount.currency == Currency::Usd && coupon.is_none() {
         let cents = amount.cents;
@@ -143,7 +144,7 @@ async fn pay(
     key = "invoice:<id>",
     once = "forever",
     on_interrupted = "refuse",
-    fingerprint = (user.id, amount),
+    fingerprint = (user.id, amount.cents, amount.currency),
     fingerprint_extra(coupon),
     ignore(bank),
     wait = "8s",

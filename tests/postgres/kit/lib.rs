@@ -16,7 +16,7 @@ pub use steps::{Break, Steps};
 /// this attribute leaves a plain function, which a test calls with its own database.
 pub mod sqlx_without_macros {
     #[doc(no_inline)]
-    pub use sqlx::{Error, PgConnection, PgPool, query, query_scalar};
+    pub use sqlx::{Connection, Error, PgConnection, PgPool, query, query_scalar};
     #[doc(no_inline)]
     pub use tracing::instrument as test;
 }

@@ -38,7 +38,7 @@ use crate::telemetry;
 ///
 /// type PayError = Box<dyn std::error::Error + Send + Sync>;
 ///
-/// #[distributed_lock(key = "boleto:<id>", once = "24h", on_interrupted = "refuse")]
+/// #[distributed_lock(key = "boleto:<id>", once = "forever", on_interrupted = "refuse")]
 /// async fn pay(id: u64) -> Result<u64, PayError> {
 ///     let effect = lockruntime::start_effect();
 ///     match charge(id).await? {

@@ -32,7 +32,8 @@ const HOW_TO_RECORD: &str =
 /// A test that fails if a change of your code would break the retries of stored results.
 ///
 /// It makes a sample call of a function with `once`, and compares it with a file that you commit.
-/// The function itself never runs. See [Replay tests](crate::testing#replay-tests).
+/// The function doesn't run on the test's runtime, but does on any other.
+/// See [Replay tests](crate::testing#replay-tests).
 ///
 /// ```no_run
 /// use lockruntime::testing::Replay;
@@ -40,6 +41,7 @@ const HOW_TO_RECORD: &str =
 ///
 /// #[distributed_lock(key = "invoice:<id>", once = "forever", on_interrupted = "run", fingerprint = cents)]
 /// async fn pay(id: u64, cents: u64) -> Result<String, LockError> {
+///     lockruntime::start_effect();
 ///     unimplemented!("this would call the bank")
 /// }
 ///

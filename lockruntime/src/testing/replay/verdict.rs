@@ -176,7 +176,9 @@ fn compare_fingerprint(old: &Form, now: &Outcome) -> Result<(), String> {
             "the fingerprint has changed from {} to {}, so retries would get `OtherRequest`. If \
              the sample call is the same as before, give the fingerprint its old names and types, \
              and add new data with `fingerprint_extra`, or as a field with \
-             `#[serde(default, skip_serializing_if = \"…\")]`, where the default is the skipped value",
+             `#[serde(default, skip_serializing_if = \"…\")]`, where the default is the skipped value. \
+             If your code hasn't changed, a dependency has: its update or a new feature can \
+             change how a type serializes",
             old.request, now.request
         )
     })

@@ -35,6 +35,7 @@ pub(super) async fn pay_all(run: &JobRun, due: &[u64]) -> Result<(), Failure> {
     max_hold = "10s"
 )]
 async fn pay_out(id: u64) -> Result<(), Failure> {
+    lockruntime::start_effect();
     bank::transfer(id, &format!("payout:{id}")).await // with the bank's idempotency key
 }
 // End background.md
