@@ -88,10 +88,6 @@ pub(super) struct Storage {
     #[cfg(any(feature = "postgres-no-provider", feature = "tls-no-provider"))]
     pub(super) tls: Option<TlsSettings>,
     pub(super) confirm_replicas: Option<usize>,
-    #[cfg_attr(
-        not(feature = "redis"),
-        expect(dead_code, reason = "other backends ignore it")
-    )]
     pub(super) is_fsync_stated: bool,
     #[cfg(any(feature = "postgres-no-provider", feature = "redis"))]
     pub(super) min_wait: crate::backend::patience::MinWait,
