@@ -38,6 +38,12 @@ fn start_cluster() -> (Cluster, usize, usize) {
     let master = cluster.master_of(KEY);
     let replica = cluster.replica_of(master).unwrap();
     cluster.servers()[master].await_replicas(1);
+    // A new replica is only listed once the cluster's gossip has brought its offset.
+    let raw = cluster.servers()[master].raw();
+    let id: String = cluster.servers()[replica].raw().run(&["CLUSTER", "MYID"]);
+    timing::block_until("the master lists its replica", timing::timeout(), || {
+        format!("{:?}", raw.run::<redis::Value>(&["CLUSTER", "SLOTS"])).contains(&id)
+    });
     await_files(&cluster);
     (cluster, master, replica)
 }
