@@ -102,7 +102,7 @@ async fn compare_variants(
     rounds: usize,
     window: Duration,
 ) -> Result<(), Failure> {
-    let redis = RedisServer::start_durable();
+    let redis = RedisServer::with(tests::server::Settings::default().append_only());
     let database = PostgresServer::start(&[backend.fsync()]);
     let mut sql = database.sql(DATABASE);
     sql.run(table::CREATE);

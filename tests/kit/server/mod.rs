@@ -55,9 +55,14 @@ impl RedisServer {
     }
 
     /// Starts a server with an append-only file and `appendfsync always`, which calls that refuse need.
+    /// On Linux, its `fsync` returns at once, so don't use it to measure that setting.
     #[must_use]
     pub fn start_durable() -> Self {
-        Self::with(Settings::default().append_only())
+        let mut settings = Settings::default().append_only();
+        // The file survives `kill -9` without `fsync`, which can stall for hundreds of milliseconds
+        // while other suites write to the same disk.
+        settings.skips_fsync = cfg!(target_os = "linux");
+        Self::with(settings)
     }
 
     /// Starts a durable replica of the server at this port, and waits until it is in sync and has
@@ -388,6 +393,11 @@ impl RedisServer {
         }
         if self.settings.own_disk {
             command.env("LD_PRELOAD", disk::build_library(self.folder.path()));
+        } else if self.settings.skips_fsync {
+            command.env(
+                "LD_PRELOAD",
+                disk::write_skipping_library(self.folder.path()),
+            );
         }
         let process = Child::start(command).unwrap_or_else(|error| panic!("{}", missing(&error)));
         self.process = Some(process);

@@ -35,6 +35,7 @@ pub struct Settings {
     password: Option<String>,
     pub(super) own_clock: bool,
     pub(super) own_disk: bool,
+    pub(super) skips_fsync: bool,
     pub(super) role: Role,
     pub(super) tls: Option<ClientCertificate>,
     pub(super) certificates: Option<Arc<Certificates>>,
