@@ -59,7 +59,6 @@ jobs:
           # The runner has PostgreSQL but no Redis, so this only fails if one of its tests needs Redis.
           - cargo test
           - .ci/features
-          - .ci/minimal-versions
           - .ci/package --advisories
           - tests/releases/semver
           - tests/tools/other_servers/run

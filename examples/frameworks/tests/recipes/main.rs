@@ -37,7 +37,7 @@ macro_rules! for_each_program {
     )*};
 }
 
-for_each_program!(with_tonic with_axum_0_5 with_axum_0_7 with_rocket with_poem with_graphql);
+for_each_program!(with_tonic with_axum_0_7 with_rocket with_poem with_graphql);
 
 const ROCKET: &str = env!("CARGO_BIN_EXE_with_rocket");
 

@@ -10,7 +10,6 @@ use actix_web::body::{BoxBody, MessageBody};
 use actix_web::dev::{Payload, Service, ServiceRequest, ServiceResponse, Transform};
 use actix_web::http::header::{ACCEPT_ENCODING, CONTENT_TYPE, HeaderValue};
 use actix_web::{Error, HttpMessage, HttpRequest, HttpResponse};
-use futures_util::stream::{self, Stream};
 
 use super::attempt::{Answer, Attempt};
 use super::choice::StatesOnInterrupted;
@@ -108,8 +107,6 @@ where
         (request.headers().get(CONTENT_TYPE)).map_or(&[], HeaderValue::as_bytes),
         &content,
     );
-    // `Payload::from(Bytes)` needs actix-http 3.10, and actix-web allows older ones.
-    let content: Pin<Box<dyn Stream<Item = _>>> = Box::pin(stream::iter([Ok(content)]));
     request.set_payload(Payload::from(content));
     let accepted = Accepted::new(request.headers().get_all(ACCEPT_ENCODING));
     let narrowed = accepted.narrowed().map(HeaderValue::try_from);
