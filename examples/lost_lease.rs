@@ -8,6 +8,7 @@
 //! The lease of 30 s takes no real time.
 
 use std::error::Error;
+use std::mem::DropGuard;
 use std::time::Duration;
 
 use lockruntime::testing::TestLocks;
@@ -21,18 +22,12 @@ async fn pay(boleto: u64, payer: &str, start: Instant, takes: Duration) -> Resul
         start,
         &format!("{payer} pays boleto {boleto}, token {token}"),
     );
-    let _end = Local(payer, start);
+    // A cancelled function drops its locals too.
+    let _end = DropGuard::new(payer, |payer| {
+        say(start, &format!("{payer}'s function has ended"));
+    });
     sleep(takes).await;
     Ok(())
-}
-
-/// Prints a line when the function's locals are dropped.
-struct Local<'a>(&'a str, Instant);
-
-impl Drop for Local<'_> {
-    fn drop(&mut self) {
-        say(self.1, &format!("{}'s function has ended", self.0));
-    }
 }
 
 #[tokio::main(flavor = "current_thread", start_paused = true)]

@@ -12,7 +12,7 @@ use crate::serve::idle_server;
 
 // Begin background.md
 async fn fill_cache(cache: Cache, term: LeaderTerm) -> Result<(), Failure> {
-    let _cleanup = ClearOnDrop(cache.clone());
+    let _cleanup = std::mem::DropGuard::new(cache.clone(), |cache| cache.clear());
     let mut tasks = tokio::task::JoinSet::new(); // dropping it aborts the tasks
     for shard in 0..4 {
         tasks.spawn(follow_shard(shard, cache.clone(), term.clone())); // returns at `stop_requested`
@@ -24,14 +24,6 @@ async fn fill_cache(cache: Cache, term: LeaderTerm) -> Result<(), Failure> {
         }
     }
     Ok(())
-}
-
-struct ClearOnDrop(Cache);
-
-impl Drop for ClearOnDrop {
-    fn drop(&mut self) {
-        self.0.clear();
-    }
 }
 // End background.md
 

@@ -138,7 +138,7 @@ fn detect_split(locks: &lockruntime::LockManager) {
     let leader = locks.leader("leader:payments:prod");
     tokio::spawn(leader.run_term(|term| async move {
         term.stop_requested().await;
-        Ok::<(), std::convert::Infallible>(())
+        Ok::<(), !>(())
     }));
 }
 // End operating.md

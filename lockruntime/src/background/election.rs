@@ -1,7 +1,7 @@
 //! The loop of every leader: wait in the lock's queue, serve a term, pause, and queue again.
 
 use std::collections::BTreeMap;
-use std::convert::Infallible;
+use std::mem::DropGuard;
 use std::pin::pin;
 use std::sync::{Mutex, OnceLock};
 use std::time::Duration;
@@ -52,7 +52,7 @@ impl Election {
         }
     }
 
-    async fn refresh_gauge(&self) -> Infallible {
+    async fn refresh_gauge(&self) -> ! {
         loop {
             clock::sleep(GAUGE_INTERVAL).await;
             self.export_gauge();
@@ -124,25 +124,10 @@ impl Election {
         };
         started.get_or_init(|| Work::begin(self.locks.watchdog().clone()));
         telemetry::background(self.key, &BackgroundEvent::Elected(lock.fencing_token()));
-        let _counted = CountedTerm::new(self.key);
+        count_terms(self.key, 1);
+        let _counted = DropGuard::new(self.key, |key| count_terms(key, -1));
         let stop = stop.clone();
         duty.perform(LeaderTerm { lock, stop }).await
-    }
-}
-
-/// Keeps a key's gauge at 1 until it is dropped.
-struct CountedTerm(&'static str);
-
-impl CountedTerm {
-    fn new(key: &'static str) -> Self {
-        count_terms(key, 1);
-        Self(key)
-    }
-}
-
-impl Drop for CountedTerm {
-    fn drop(&mut self) {
-        count_terms(self.0, -1);
     }
 }
 

@@ -6,6 +6,7 @@
 
 use std::collections::BTreeMap;
 use std::fmt::Display;
+use std::mem::DropGuard;
 use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -250,9 +251,10 @@ impl JobRequest {
                 limit: schedule.limit.map(|limit| clock::now() + limit),
                 was_told_to_stop: Arc::default(),
             };
-            let mut unfinished = UnfinishedRun(Some(&run));
+            // Tells the run's clones to stop if it is dropped early, as after a lost lock.
+            let unfinished = DropGuard::new(&run, |run| run.was_told_to_stop.store(true, SeqCst));
             let result = job(run.clone()).await.map_err(|error| format!("{error:#}"));
-            unfinished.0 = None;
+            DropGuard::dismiss(unfinished);
             if run.was_told_to_stop.load(SeqCst) {
                 return Err(Outcome::Stopped(StoppedRun {
                     is_at_limit: !stop.is_requested(),
@@ -330,17 +332,6 @@ impl JobRun {
         let is_at_limit = self.limit.is_some_and(|limit| clock::now() >= limit);
         let should_stop = self.stop.is_requested() || is_at_limit;
         self.was_told_to_stop.fetch_or(should_stop, SeqCst) || should_stop
-    }
-}
-
-/// Tells a run's clones to stop if it is dropped before it returns, as after a lost lock.
-struct UnfinishedRun<'a>(Option<&'a JobRun>);
-
-impl Drop for UnfinishedRun<'_> {
-    fn drop(&mut self) {
-        if let Some(run) = self.0 {
-            run.was_told_to_stop.store(true, SeqCst);
-        }
     }
 }
 

@@ -1,5 +1,6 @@
 //! How a transaction has ended, as far as its call knows.
 
+use std::mem::DropGuard;
 use std::sync::Arc;
 
 use tokio::sync::watch;
@@ -85,19 +86,15 @@ impl Progress {
     /// When the returned value is dropped, the locked functions around the call learn of this transaction. If one of them is stopped, its
     /// error then says whether writes may have committed. If one is dropped, it keeps its lock until the cleanup is over.
     pub(super) fn tell_callers_at_end(&self) -> impl Drop + use<> {
-        struct AtEnd(Progress);
-        impl Drop for AtEnd {
-            fn drop(&mut self) {
-                // A retry of a caller would commit these writes again, so its decline must be stored.
-                if self.0.outcome() == TxOutcome::Committed {
-                    nesting::marked_calls().for_each(|call| call.effects.count_inner());
-                }
-                if !self.0.is_harmless() {
-                    nesting::leave_behind(&(Arc::new(self.0.clone()) as _));
-                }
+        DropGuard::new(self.clone(), |progress| {
+            // A retry of a caller would commit these writes again, so its decline must be stored.
+            if progress.outcome() == TxOutcome::Committed {
+                nesting::marked_calls().for_each(|call| call.effects.count_inner());
             }
-        }
-        AtEnd(self.clone())
+            if !progress.is_harmless() {
+                nesting::leave_behind(&(Arc::new(progress) as _));
+            }
+        })
     }
 }
 

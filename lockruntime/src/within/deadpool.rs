@@ -12,6 +12,7 @@
 //!
 //! If a call is dropped while it prepares, the next call prepares the statement again.
 
+use std::mem::DropGuard;
 use std::pin::pin;
 use std::sync::Mutex;
 
@@ -53,7 +54,7 @@ async fn fetch_cached(
     cache: &StatementCache,
     statement: LockStatement<'_>,
 ) -> Result<Option<Vec<u8>>, DriverError> {
-    let Some(guard) = CacheGuard::try_new(cache) else {
+    let Some(guard) = try_reserve(cache) else {
         return fetch(client, statement).await;
     };
     // tokio's budget could otherwise delay the prepare until after the statement
@@ -87,23 +88,15 @@ async fn fetch_cached(
 /// The addresses of the caches in which a call is looking up or preparing a statement.
 static CACHES_IN_USE: Mutex<Vec<usize>> = Mutex::new(Vec::new());
 
-/// Keeps other calls out of a connection's cache (invariant 3).
-struct CacheGuard(usize);
-
-impl CacheGuard {
-    fn try_new(cache: &StatementCache) -> Option<Self> {
-        let address = std::ptr::from_ref(cache).addr();
-        let mut in_use = lock(&CACHES_IN_USE);
-        if in_use.contains(&address) {
-            return None;
-        }
-        in_use.push(address);
-        Some(Self(address))
+/// Keeps other calls out of a connection's cache until the guard is dropped (invariant 3).
+fn try_reserve(cache: &StatementCache) -> Option<impl Drop + use<>> {
+    let address = std::ptr::from_ref(cache).addr();
+    let mut in_use = lock(&CACHES_IN_USE);
+    if in_use.contains(&address) {
+        return None;
     }
-}
-
-impl Drop for CacheGuard {
-    fn drop(&mut self) {
-        lock(&CACHES_IN_USE).retain(|address| *address != self.0);
-    }
+    in_use.push(address);
+    Some(DropGuard::new(address, |address| {
+        lock(&CACHES_IN_USE).retain(|other| *other != address);
+    }))
 }

@@ -32,7 +32,7 @@ mod turns;
 
 use std::cell::RefCell;
 use std::future::poll_fn;
-use std::mem::ManuallyDrop;
+use std::mem::{DropGuard, ManuallyDrop};
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, OnceLock};
 use std::task::{Context, Poll, Wake, Waker};
@@ -67,16 +67,6 @@ thread_local! {
     /// Only set during [`ChainEntry::run`], so it needs no destructor. With one, as in tokio's
     /// `task_local!`, it would be gone in an exit handler, where `blocking_run` needs it.
     static CHAIN: ManuallyDrop<RefCell<Chain>> = const { ManuallyDrop::new(RefCell::new(None)) };
-}
-
-/// Makes the outer function the running one again when it is dropped, also after a panic.
-struct OuterChain(Chain);
-
-impl Drop for OuterChain {
-    #[inline]
-    fn drop(&mut self) {
-        CHAIN.with(|chain| chain.replace(self.0.take()));
-    }
 }
 
 /// One key of a running function, and the function that called it. The entry of a function's first key stands for the function.
@@ -223,7 +213,11 @@ impl ChainEntry {
     /// Runs one poll of the function, or drops it.
     pub(crate) fn run<T>(self: &Arc<Self>, run: impl FnOnce() -> T) -> T {
         let own = Some((task::try_id(), Arc::clone(self)));
-        let _outer = OuterChain(CHAIN.with(|chain| chain.replace(own)));
+        let outer = CHAIN.with(|chain| chain.replace(own));
+        // The outer function is the running one again afterwards, also after a panic.
+        let _restore = DropGuard::new(outer, |outer| {
+            drop(CHAIN.with(|chain| chain.replace(outer)))
+        });
         run()
     }
 

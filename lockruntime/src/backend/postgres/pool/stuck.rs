@@ -1,6 +1,6 @@
 //! Reports connections that stay silent, and can't be replaced (rule 3 of `backend/patience.rs`).
 
-use std::convert::Infallible;
+use std::mem::DropGuard;
 use std::time::Duration;
 
 use super::Pool;
@@ -19,22 +19,6 @@ pub(super) struct Trouble {
     took: Duration,
 }
 
-/// Counts a connection as stuck until this is dropped.
-struct Stuck<'a>(&'a Pool);
-
-impl<'a> Stuck<'a> {
-    fn new(pool: &'a Pool) -> Self {
-        pool.state.send_modify(|state| state.stuck += 1);
-        Self(pool)
-    }
-}
-
-impl Drop for Stuck<'_> {
-    fn drop(&mut self) {
-        self.0.state.send_modify(|state| state.stuck -= 1);
-    }
-}
-
 impl Pool {
     /// Records the error of a probe or a spare that was started at `started`.
     pub(super) fn note_trouble(&self, error: BackendError, started: Moment) {
@@ -46,14 +30,17 @@ impl Pool {
     }
 
     /// Runs while the statement of `sent` has no reply.
-    pub(super) async fn report_if_stuck(&self, sent: Moment, notifier: &Notifier) -> Infallible {
+    pub(super) async fn report_if_stuck(&self, sent: Moment, notifier: &Notifier) -> ! {
         let mut stuck = None;
         loop {
             clock::sleep(POLL_INTERVAL).await;
             let Some(error) = self.lasting_trouble(sent) else {
                 continue;
             };
-            stuck.get_or_insert_with(|| Stuck::new(self));
+            stuck.get_or_insert_with(|| {
+                self.state.send_modify(|state| state.stuck += 1);
+                DropGuard::new(&self.state, |state| state.send_modify(|it| it.stuck -= 1))
+            });
             if error.kind() == BackendErrorKind::Unreachable || self.why_all_are_stuck().is_some() {
                 self.report_silence(sent, &error, notifier);
             }
