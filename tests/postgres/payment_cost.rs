@@ -19,6 +19,7 @@ mod payment {
 
 use payment::{counts, speed};
 use tests::RedisServer;
+use tests::server::Settings;
 
 type Outcome<T> = Result<T, Box<dyn std::error::Error + Send + Sync>>;
 
@@ -47,7 +48,8 @@ async fn measure(arguments: &[String]) -> Outcome<()> {
     let has = |flag: &str| arguments.iter().any(|argument| argument == flag);
     let words = Vec::from_iter(arguments.iter().filter(|word| !word.starts_with('-')));
     let is_chosen = |name: &str| words.is_empty() || words.iter().any(|word| name.contains(*word));
-    let (redis, mut misses) = (RedisServer::start_durable(), Misses::new());
+    let redis = RedisServer::with(Settings::default().append_only());
+    let mut misses = Misses::new();
     let loads = Vec::from_iter(speed::LOADS.into_iter().filter(|load| is_chosen(load.name)));
     if !loads.is_empty() {
         misses.extend(speed::print(&redis, &loads, has("--short")).await?);

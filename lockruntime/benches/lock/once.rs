@@ -25,13 +25,13 @@ const LOADS: [(&str, usize, [f64; 2]); 4] = [
 ];
 
 pub(crate) fn run(bench: &mut Bench) {
-    let server = RedisServer::start();
+    // A payment with `"refuse"` needs `appendfsync always`, which this server has.
+    let server = RedisServer::with(Settings::default().append_only());
     let raw = server.raw();
     let payers = connect(bench, &server.address());
     for load in LOADS {
         compare_speed(bench, &raw, &payers, load);
     }
-    count_traffic(bench, &raw, &payers);
 
     let proxy = Proxy::before(&server.address());
     // tokio's timers count in milliseconds, so a round trip takes about 4 ms.
@@ -40,13 +40,10 @@ pub(crate) fn run(bench: &mut Bench) {
     let load = ("one task through a slow proxy", 1, [0.84, 0.81]);
     compare_speed(bench, &raw, &payers, load);
 
-    // With a fast disk, the ratios approach those above, so they have the same gates.
-    let server = RedisServer::with(Settings::default().append_only());
+    // An append-only file's buffer would count as memory of the keys.
+    let server = RedisServer::start();
     let payers = connect(bench, &server.address());
-    for (name, tasks, published) in LOADS {
-        let name = format!("{name}, appendfsync always");
-        compare_speed(bench, &server.raw(), &payers, (&name, tasks, published));
-    }
+    count_traffic(bench, &server.raw(), &payers);
 }
 
 fn connect(bench: &Bench, address: &str) -> [Payer; 2] {
