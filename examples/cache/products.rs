@@ -1,8 +1,7 @@
-//! The recipes "Prevent a cache stampede" and "Serve stale data while one caller refreshes".
+//! The code to copy. `examples/recipes/cache.md` says what it needs of your `AppState`.
 
 use super::state::AppState;
 
-// Begin recipes.md
 use serde::{Deserialize, Serialize};
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -102,4 +101,3 @@ pub(crate) async fn product_or_stale(state: &AppState, id: u64) -> Outcome {
     }
     stale
 }
-// End recipes.md

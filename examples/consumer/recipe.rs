@@ -1,5 +1,6 @@
 //! The consumer's loop from the guide to consumers, which is the same for every broker.
 
+// Begin consumer_loop.md
 use std::panic::AssertUnwindSafe;
 use std::time::Duration;
 
@@ -56,6 +57,7 @@ async fn settle(locks: LockManager, message: Message) -> Result<(), Failure> {
     };
     tokio::select! { outcome = attempts => outcome, never = extensions => never }
 }
+// End consumer_loop.md
 
 fn is_outage(error: &Failure) -> bool {
     use LockError::{Backend, HoldCapReached, NotConfigured, Permission, Unsupported};

@@ -1,7 +1,7 @@
 //! Pastes the Rust blocks of each page into a template, which has only what its reader already has.
 //!
-//! A line `// Paste: WORDS` stands for the shortest block that contains these words. In the manual's
-//! index, the line of code in each row of the table of uses counts as a block.
+//! A line `// Paste: WORDS` stands for the shortest block that contains these words. For
+//! `uses.rs.in`, the line of code in each row of the README's table of uses counts as a block.
 
 mod blocks;
 mod uses;
@@ -13,11 +13,10 @@ use std::{env, fs};
 fn main() -> Result<(), Box<dyn Error>> {
     let portuguese = "lockruntime/README.pt-BR.md";
     let service = "lockruntime/src/docs/guide/service.md";
-    let index = "lockruntime/src/docs/README.md";
     paste("README.md", find_programs, "readme.rs.in", "readme.rs")?;
     paste(portuguese, find_programs, "readme.rs.in", "pt_br.rs")?;
     paste(service, find_programs, "service.rs.in", "service.rs")?;
-    paste(index, uses::find_code, "uses.rs.in", "uses.rs")
+    paste("README.md", uses::find_code, "uses.rs.in", "uses.rs")
 }
 
 fn find_programs(page: &str) -> Vec<&str> {

@@ -1,5 +1,4 @@
-//! What "Common questions" says about rebuilding a search document. The table and the search engine
-//! are imitated.
+//! The recipe that rebuilds a search document. The table and the search engine are imitated.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::SeqCst};
@@ -12,7 +11,7 @@ use tokio::time::{sleep, timeout};
 
 type Failure = Box<dyn std::error::Error + Send + Sync>;
 
-// Begin questions.md
+// Begin search_document.md
 async fn edit(state: AppState, id: u64, text: String) -> Result<(), Failure> {
     // A disconnect drops a handler, even while its edit commits, but not a task.
     let task = tokio::spawn(state.locks.clone().scope(async move {
@@ -34,7 +33,7 @@ async fn reindex(state: AppState, id: u64) -> Result<(), Failure> {
     }
     Ok(())
 }
-// End questions.md
+// End search_document.md
 
 #[distributed_lock(key = "search:<id>", mode = "skip")]
 async fn reindex_or_skip(state: AppState, id: u64) -> Result<(), Failure> {
@@ -133,8 +132,8 @@ async fn skip_mode_loses_those_edits() {
 }
 
 #[test]
-fn the_code_of_the_questions_is_tested() {
-    Page::read("lockruntime/src/docs/questions.md")
+fn the_code_of_the_recipe_is_tested() {
+    Page::read("examples/recipes/search_document.md")
         .file("tests/pages/last_edit.rs")
         .assert_same();
 }

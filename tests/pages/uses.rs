@@ -1,4 +1,4 @@
-//! The table of what you can do, which the manual's index shows, and the READMEs in part.
+//! The table of what you can do, which the README and rustdoc show, and the crate's README in part.
 
 /// Returns the code in each row of the table whose last column is "Write", or "Escreva".
 pub(crate) fn find_code(page: &str) -> Vec<&str> {
@@ -12,19 +12,17 @@ pub(crate) fn find_code(page: &str) -> Vec<&str> {
 
 #[test]
 fn every_copy_of_the_table_has_the_code_that_is_compiled() {
-    let compiled = find_code(include_str!("../../lockruntime/src/docs/README.md"));
-    let in_rustdoc = find_code(include_str!("../../lockruntime/src/lib.rs"));
-    assert_eq!(in_rustdoc, compiled);
-
-    let excerpt = find_code(include_str!("../../README.md"));
-    assert!(!excerpt.is_empty());
-    for code in &excerpt {
-        assert!(compiled.contains(code), "the index lacks {code}");
-    }
+    let compiled = find_code(include_str!("../../README.md"));
     for page in [
-        include_str!("../../lockruntime/README.md"),
+        include_str!("../../lockruntime/src/lib.rs"),
         include_str!("../../lockruntime/README.pt-BR.md"),
     ] {
-        assert_eq!(find_code(page), excerpt);
+        assert_eq!(find_code(page), compiled);
+    }
+
+    let excerpt = find_code(include_str!("../../lockruntime/README.md"));
+    assert!(!excerpt.is_empty());
+    for code in &excerpt {
+        assert!(compiled.contains(code), "the README lacks {code}");
     }
 }

@@ -15,14 +15,18 @@ fn the_code_of_background_is_tested() {
 
 #[test]
 fn the_code_of_consumers_is_tested() {
-    let imports = ["use std::time", "use lockruntime", "use tokio", "use crate"];
     Page::read("lockruntime/src/docs/guide/consumers.md")
+        .file("tests/pages/guide/services/worker.rs")
+        .file("tests/pages/guide/code/is_outage.rs")
+        .file("tests/pages/guide/snippets.rs")
+        .excerpt("examples/consumer/recipe.rs", "fn is_outage(", 9)
+        .assert_same();
+    let imports = ["use std::time", "use lockruntime", "use tokio", "use crate"];
+    Page::read("examples/recipes/consumer_loop.md")
         // Only `projects/consumer` has these two blocks.
         .skip_block("todo!()")
         .skip_block("let worker = consume(")
         .file("tests/pages/guide/services/worker.rs")
-        .file("tests/pages/guide/code/is_outage.rs")
-        .file("tests/pages/guide/snippets.rs")
         .file_without("examples/consumer/recipe.rs", &imports)
         .assert_same();
 }
@@ -86,24 +90,12 @@ fn the_code_of_key_changes_is_tested() {
 }
 
 #[test]
-fn the_code_of_once_is_tested() {
-    Page::read("lockruntime/src/docs/guide/once.md")
-        .excerpt("examples/boletos/axum_main.rs", "tokio::spawn(", 1)
-        .excerpt("examples/boletos/actix_main.rs", "tokio::spawn(", 1)
-        .assert_same();
-}
-
-#[test]
 fn the_code_of_payments_is_tested() {
-    let additions = ["mod reconcile;", "#[path", "tokio::spawn(reconcile"];
     Page::read("lockruntime/src/docs/guide/payments.md")
         // `projects/axum` runs it straight from the page.
         .skip_block("Replay::new")
         .file("examples/boletos/bank.rs")
         .file("examples/boletos/payments.rs")
-        .file("examples/boletos/axum_routes.rs")
-        .file_without("examples/boletos/axum_main.rs", &additions)
-        .file("tests/pages/guide/boletos/on_axum.rs")
         .file("tests/deploys/banks/with_key.rs")
         .file("tests/deploys/banks/with_lookup.rs")
         .assert_same();
@@ -145,6 +137,9 @@ fn the_code_of_two_servers_is_tested() {
 fn each_example_that_a_guide_copies_is_tested() {
     Page::read_example("examples/boletos/reconcile.rs")
         .file("tests/pages/guide/code/reconcile.rs")
+        .assert_same();
+    Page::read_example("examples/boletos/axum_main.rs")
+        .file("tests/pages/guide/boletos/on_axum.rs")
         .assert_same();
     Page::read_example("examples/boletos/actix_main.rs")
         .file("tests/pages/guide/boletos/on_actix.rs")

@@ -58,7 +58,7 @@ pub(super) async fn charge(
 }
 // End lasting_results.md
 
-// Begin lasting_results.md
+// Begin repair.md
 use lockruntime::{FingerprintMatch, LockManager, RequestFingerprint, ResultLookup, key};
 use serde_json::Value;
 
@@ -111,4 +111,4 @@ pub(super) async fn pay(
         _ => Err(refusal.into()),
     }
 }
-// End lasting_results.md
+// End repair.md

@@ -2,6 +2,7 @@
 
 mod bank;
 mod code;
+mod erasure;
 mod recorded;
 mod refunds;
 mod replay;
@@ -19,8 +20,9 @@ use crate::recording::record;
 use crate::{DAY, on_redis_and_postgres};
 use bank::{Bank, PayError, User};
 use code::{Currency, Money, charge, pay};
+use erasure::erase_email;
 use recorded::pay_or_restore;
-use refunds::{Payment, erase_email, pay_round, refund};
+use refunds::{Payment, pay_round, refund};
 
 const USD: Money = Money {
     cents: 1_000,
@@ -79,6 +81,12 @@ fn the_code_of_lasting_results_is_tested() {
     Page::read("lockruntime/src/docs/guide/lasting_results.md")
         .file("tests/pages/lasting_results/code.rs")
         .file("tests/pages/lasting_results/recorded.rs")
+        .file("tests/pages/lasting_results/erasure.rs")
+        .assert_same();
+    Page::read("examples/recipes/repair.md")
+        .file("tests/pages/lasting_results/code.rs")
+        .assert_same();
+    Page::read("examples/recipes/refund_rounds.md")
         .file("tests/pages/lasting_results/refunds.rs")
         .assert_same();
 }
@@ -237,6 +245,7 @@ async fn erasure_works_on_each_form_of_receipt_and_waits_for_an_unknown_outcome(
         bank.times_out.store(true, SeqCst);
         charge(bank, anna, 3, USD, None).await.unwrap_err();
         assert!(!erase_email(locks, 3).await.unwrap());
+        assert!(!refunds::erase_email(locks, 3).await.unwrap());
     };
     locks.scope(erasure).await;
     assert_eq!(bank.bookings().len(), 3);
@@ -257,7 +266,7 @@ async fn an_old_receipt_is_served_and_refunded_and_erasure_covers_each_round() {
         pay(second, Some("XMAS")).await.unwrap();
         assert_refused(pay(second, None).await);
 
-        assert!(erase_email(locks, 7).await.unwrap());
+        assert!(refunds::erase_email(locks, 7).await.unwrap());
         for (id, coupon, number) in [(first, None, 1), (second, Some("XMAS"), 3)] {
             let receipt = pay(id, coupon).await.unwrap();
             assert_eq!((receipt.number, receipt.email), (number, None));
@@ -283,6 +292,8 @@ async fn erasure_fails_on_a_receipt_of_an_unknown_shape() {
             matches!(erased, Err(PayError::UnknownReceipt)),
             "{erased:?}"
         );
+        let erased = refunds::erase_email(&locks, 1).await;
+        assert_matches!(erased, Err(PayError::UnknownReceipt));
     }
 }
 

@@ -1,13 +1,15 @@
 //! The lines that serve a recorded receipt to its owner.
 
-use lockruntime::{LockError, LockManager, ResultLookup, key};
+use lockruntime::LockError;
 use serde::Deserialize;
-use serde_json::Value;
 
 use super::bank::{Bank, PayError, User};
 use super::code::{Money, Receipt, pay};
 
 // Begin lasting_results.md
+use lockruntime::{LockManager, ResultLookup, key};
+use serde_json::Value;
+
 #[derive(Deserialize)]
 struct Recorded {
     payer: u64,

@@ -10,7 +10,7 @@ use serde_json::Value;
 use super::bank::{Bank, Charge, PayError, User};
 use super::code::{Currency, Money, OldMoney, OldReceipt, Receipt};
 
-// Begin lasting_results.md
+// Begin refund_rounds.md
 #[derive(Clone, Copy)]
 pub(super) struct Payment {
     pub(super) invoice: u64,
@@ -72,9 +72,9 @@ async fn refund_once(bank: &Bank, id: Payment, number: u64) -> Result<u64, PayEr
     lockruntime::start_effect();
     bank.refund(number).await
 }
-// End lasting_results.md
+// End refund_rounds.md
 
-// Begin lasting_results.md
+// Begin refund_rounds.md
 /// Returns `false` if the invoice may still get a receipt, so that you must try again later.
 pub(super) async fn erase_email(locks: &LockManager, invoice: u64) -> Result<bool, PayError> {
     let erase = |receipt: &mut Value| {
@@ -96,7 +96,7 @@ pub(super) async fn erase_email(locks: &LockManager, invoice: u64) -> Result<boo
         id.round += 1;
     }
 }
-// End lasting_results.md
+// End refund_rounds.md
 
 /// The page's `pay`, with the one edit that it asks for.
 async fn pay(

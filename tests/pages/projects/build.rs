@@ -29,13 +29,9 @@ fn write_actix_service() -> Result<()> {
 /// This one also gets the replay test, the lookup, and the reconciling job that needs that.
 fn write_axum_service() -> Result<()> {
     write_payment(&["pub struct Bank", "fn find_charge"], &["Replay::new"])?;
-    write("routes.rs", &copy("payments", &["impl IntoResponse"])?)?;
+    write("axum_routes.rs", &copy_example("axum_routes.rs")?)?;
     write("reconcile.rs", &copy_example("reconcile.rs")?)?;
-    let main = copy("payments", &["axum::serve"])?;
-    let (before, after) = main.split_once("let layer").ok_or("no line has `layer`")?;
-    let spawn = copy("once", &["tokio::spawn"])?;
-    let main = format!("mod reconcile;\n{before}{spawn}let layer{after}");
-    write("main.rs", &main)
+    write("main.rs", &copy_example("axum_main.rs")?)
 }
 
 fn write_payment(bank_blocks: &[&str], more_tests: &[&str]) -> Result<()> {
@@ -50,21 +46,27 @@ fn write_payment(bank_blocks: &[&str], more_tests: &[&str]) -> Result<()> {
 fn write_consumer() -> Result<()> {
     let main = copy("background", &["fn main"])?;
     let job = main.lines().find(|line| line.contains("let worker"));
-    let worker = copy("consumers", &["let worker"])?;
+    let recipe = "examples/recipes/consumer_loop.md";
+    let worker = copy_from(recipe, &["let worker"])?;
     let main = main.replace(job.ok_or("no line has `worker`")?, &worker);
-    let blocks = ["max_hold", "fn consume", "fn is_outage", "struct Queue"];
-    write("main.rs", &(main + &copy("consumers", &blocks)?))
+    let handler = copy("consumers", &["max_hold", "fn is_outage"])?;
+    let consumer = copy_from(recipe, &["fn consume", "struct Queue"])?;
+    write("main.rs", &(main + &handler + &consumer))
+}
+
+fn copy(guide: &str, texts: &[&str]) -> Result<String> {
+    copy_from(&format!("lockruntime/src/docs/guide/{guide}.md"), texts)
 }
 
 /// For each of these texts, takes the first block of the page that contains it.
-fn copy(page: &str, texts: &[&str]) -> Result<String> {
-    let path = format!("../../../../lockruntime/src/docs/guide/{page}.md");
+fn copy_from(page: &str, texts: &[&str]) -> Result<String> {
+    let path = format!("../../../../{page}");
     println!("cargo::rerun-if-changed={path}");
     let markdown = fs::read_to_string(path)?;
     let mut code = String::new();
     for text in texts {
         let block = blocks::find_all(&markdown).find(|block| block.contains(text));
-        code.push_str(block.ok_or(format!("no block of {page}.md has {text}"))?);
+        code.push_str(block.ok_or(format!("no block of {page} has {text}"))?);
     }
     Ok(code)
 }

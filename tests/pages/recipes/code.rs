@@ -1,5 +1,5 @@
-//! The Rust blocks of the page that aren't in `examples/cache`, with no other import than the
-//! reader's own types.
+//! The Rust blocks of the page and its recipes that aren't in `examples/cache`, with no other
+//! import than the reader's own types.
 
 use super::state::{AppState, Reply, Request, Response, Tokens, says_token_is_invalid};
 
@@ -10,7 +10,9 @@ use lockruntime::distributed_lock;
 use tokio::time::{sleep, timeout};
 
 pub(super) type Failure = Box<dyn std::error::Error + Send + Sync>;
+// End recipes.md
 
+// Begin refresh_token.md
 use std::sync::Arc;
 
 use lockruntime::SingleFlight;
@@ -62,7 +64,9 @@ pub(super) async fn call_provider(state: &AppState, account: u64) -> Result<Resp
     let tokens = fresh_tokens(state, account).await?;
     state.call_api(&tokens.access).await
 }
+// End refresh_token.md
 
+// Begin recipes.md
 pub(super) async fn migrate_if_needed(state: &AppState) -> Result<(), Failure> {
     if state.has_pending_migrations().await? {
         state.locks.scope(migrate(state)).await?;

@@ -30,6 +30,7 @@ use state::{AppState, Shared};
 
 const PAGE: &str = include_str!("../../../lockruntime/src/docs/guide/recipes.md");
 const INDEX_RECIPE: &str = include_str!("../../../examples/recipes/concurrent_index.md");
+const TOKEN_RECIPE: &str = include_str!("../../../examples/recipes/refresh_token.md");
 const CROWD: usize = 1_000;
 
 /// What a caller got, with an error as its text.
@@ -204,7 +205,7 @@ fn assert_all(answers: &[Answer<String>], expected: Result<&str, &str>) {
 
 /// Returns the page's inline code that starts with these words.
 fn find_code(start: &str) -> &'static str {
-    let mut spans = [PAGE, INDEX_RECIPE]
+    let mut spans = [TOKEN_RECIPE, INDEX_RECIPE]
         .into_iter()
         .flat_map(|page| page.split('`'));
     let found = spans.find(|code| code.starts_with(start));
@@ -223,7 +224,11 @@ async fn end(redis: &RedisServer) {
 #[test]
 fn the_code_of_the_recipes_is_tested() {
     Page::read("lockruntime/src/docs/guide/recipes.md")
-        .file("examples/cache/products.rs")
+        .excerpt("examples/cache/products.rs", "let key = ", 12)
+        .excerpt("tests/pages/recipes/code.rs", "#[distributed_lock(", 20)
+        .file("tests/pages/recipes/code.rs")
+        .assert_same();
+    Page::read("examples/recipes/refresh_token.md")
         .file("tests/pages/recipes/code.rs")
         .assert_same();
     Page::read("examples/recipes/provider_customer.md")

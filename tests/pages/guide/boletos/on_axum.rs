@@ -1,6 +1,6 @@
 //! The example's `main` for axum, with a shorter lease and timeout.
 
-// On the page: mod bank; mod payments; mod routes;
+// On the page: mod reconcile; mod bank; mod payments; #[path = "axum_routes.rs"] mod routes;
 use crate::{LEASE, axum_routes as routes, bank, reconcile};
 
 use std::time::Duration;
@@ -20,7 +20,6 @@ pub(crate) async fn main() -> Result<(), bank::BankError> {
     )?;
     let address = std::env::var("ADDRESS").unwrap_or("127.0.0.1:3000".into());
 
-    // Not on the page:
     tokio::spawn(reconcile::run_job(locks.clone(), bank.clone()));
 
     let layer = RunToEnd::new(locks.clone());

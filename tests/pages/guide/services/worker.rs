@@ -102,7 +102,9 @@ async fn handle(message: &Message) -> Result<(), Failure> {
     // As text, a lock error from inside `apply` can't pass for an outage, which is retried forever.
     outcome.map_err(|error| format!("{error:#}").into())
 }
+// End consumers.md
 
+// Begin consumer_loop.md
 use std::panic::AssertUnwindSafe;
 
 use futures_util::FutureExt;
@@ -153,4 +155,4 @@ async fn settle(locks: LockManager, message: Message) -> Result<(), Failure> {
     };
     tokio::select! { outcome = attempts => outcome, never = extensions => never }
 }
-// End consumers.md
+// End consumer_loop.md
