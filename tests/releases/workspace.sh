@@ -52,7 +52,7 @@ make_workspace() {
   cat > "$workspace/released/peer/Cargo.toml" << END
 package = { name = "released_peer", edition = "2024" }
 example = [{ name = "released_peer", path = "../../tests/releases/peer/main.rs" }]
-features = { $(grep '^postgres = ' tests/releases/Cargo.toml)${unreleased:+, unreleased = []} }
+features = { $(grep '^postgres = ' tests/releases/Cargo.toml)${unreleased:+, $(grep '^unreleased = ' tests/releases/Cargo.toml)} }
 lints.rust.unexpected_cfgs = "allow"
 $(dependencies tests/releases | grep -v '^lockruntime')
 lockruntime = { path = "$workspace-crates/lockruntime", features = ["actix", "axum"] }
