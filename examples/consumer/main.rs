@@ -9,7 +9,7 @@
 //! touch carrier.down                          # shipping fails until you remove this file
 //! ```
 //!
-//! `recipe.rs` is the guide's loop. Replace `streams.rs` if you have another broker.
+//! `recipe.rs` is the loop for any broker. Replace `streams.rs` if you have another one.
 
 mod recipe;
 mod streams;

@@ -1,4 +1,4 @@
-//! The consumer's loop from the guide to consumers, which is the same for every broker.
+//! The consumer's loop from `examples/recipes/consumer_loop.md`, which is the same for every broker.
 
 // Begin consumer_loop.md
 use std::panic::AssertUnwindSafe;

@@ -32,7 +32,7 @@
 //!
 //! - [How not to pay twice](self::payments): start here
 //! - [`once` and unknown outcomes](self::once): stored results, timeouts and crashes
-//! - [Results that last](self::lasting_results): changing your code, and reading, repairing, erasing and refunding
+//! - [Results that last](self::lasting_results): changing your code, and reading, repairing, deleting and erasing
 //! - [Banks that answer later](self::pending): a row for each payment, refunds and withdrawals
 //! - [Retried HTTP requests](self::idempotency): the `Idempotency-Key` header
 //! - [In a transaction](self::within): `within` and `transaction` in PostgreSQL

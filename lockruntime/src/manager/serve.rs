@@ -184,7 +184,7 @@ impl LockManager {
     ///
     /// Use it to end a wait, such as for a timer or the next message. Don't race it against a
     /// locked call, because that cancels the function midway. The guide to
-    /// [consumers](crate::guide::consumers#the-loop) has an example.
+    /// [consumers](crate::guide::consumers#the-loop) leads to an example.
     ///
     /// # Cancel safety
     ///

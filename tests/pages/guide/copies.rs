@@ -61,7 +61,6 @@ fn the_code_of_frameworks_is_tested() {
     Page::read("lockruntime/src/docs/guide/frameworks.md")
         .file("examples/frameworks/src/users.rs")
         .file("examples/frameworks/src/bin/with_tonic.rs")
-        .file("examples/frameworks/src/bin/with_rocket.rs")
         .file("examples/frameworks/src/bin/with_poem.rs")
         .assert_same();
 }

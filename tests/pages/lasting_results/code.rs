@@ -93,7 +93,7 @@ pub(super) async fn pay(
 
     let today = RequestFingerprint::of(&(user.id, amount.cents, amount.currency));
     let mut forms = vec![today.extra("coupon", coupon)];
-    // The old form can't express other requests, so it would take euros for dollars.
+    // The old form has no currency or coupon, so it would take euros for dollars.
     if amount.currency == Currency::Usd && coupon.is_none() {
         let cents = amount.cents;
         forms.push(RequestFingerprint::of(&(user.id, OldMoney { cents })));

@@ -1,15 +1,13 @@
 //! The lines that serve a recorded receipt to its owner.
 
-use lockruntime::LockError;
+use lockruntime::{LockError, LockManager, ResultLookup, key};
 use serde::Deserialize;
+use serde_json::Value;
 
 use super::bank::{Bank, PayError, User};
 use super::code::{Money, Receipt, pay};
 
 // Begin lasting_results.md
-use lockruntime::{LockManager, ResultLookup, key};
-use serde_json::Value;
-
 #[derive(Deserialize)]
 struct Recorded {
     payer: u64,

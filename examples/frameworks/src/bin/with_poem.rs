@@ -26,13 +26,11 @@ async fn main() -> Result<(), users::Error> {
     let listener = TcpListener::bind(frameworks::address());
     let app = Route::new().at("/users/:name", post(sign_up));
 
-    // Begin frameworks.md
     let locks = lockruntime::LockManager::from_env()?;
     let app = app.data(locks.clone());
     let server = |stop| Server::new(listener).run_with_graceful_shutdown(app, stop, None);
     let signal = lockruntime::web::shutdown_signal();
     let budget = std::time::Duration::from_secs(20);
     locks.serve(signal, budget, server).await?;
-    // End frameworks.md
     Ok(())
 }

@@ -3,7 +3,6 @@
 use frameworks::users;
 use rocket::response::stream::{Event, EventStream};
 
-// Begin frameworks.md
 #[rocket::post("/users/<name>")]
 async fn sign_up(name: &str) -> Result<(), (rocket::http::Status, String)> {
     let result = users::sign_up(name.into()).await.map_err(users::to_http);
@@ -16,7 +15,6 @@ async fn main() -> Result<(), users::Error> {
     // By default, Rocket starts to close connections 2 s after the signal.
     let config = rocket::Config::figment().merge(("shutdown.grace", budget.as_secs()));
     let rocket = rocket::custom(config).mount("/", rocket::routes![sign_up]);
-    // Not on the page:
     let rocket = rocket.mount("/", rocket::routes![events]);
     let locks = lockruntime::LockManager::from_env()?;
     locks.install()?;
@@ -25,7 +23,6 @@ async fn main() -> Result<(), users::Error> {
     let server = |_| async { rocket.launch().await.map(drop) };
     Ok(locks.serve(signal, budget, server).await?)
 }
-// End frameworks.md
 
 /// With `?endless`, the stream ignores the shutdown, which then takes its whole budget.
 #[rocket::get("/events?<endless>")]
