@@ -184,6 +184,7 @@ mod tests {
                 "permits",
                 "reentrant",
                 "u32",
+                "unreachable",
                 "wait",
                 "watchdog",
                 "when",

@@ -26,8 +26,9 @@
 //!     let call = private::Call::lease(call, length);
 //!     let body = private::Box::pin(async move {
 //!         // This never runs, but it gives the block the function's return type.
-//!         if let private::Some(never) = private::None::<Result<Receipt, PayError>> {
-//!             return never;
+//!         match private::None {
+//!             private::Some(never) => return never,
+//!             none => { let _ = [none, private::None::<Result<Receipt, PayError>>]; }
 //!         }
 //!         // The arguments move in, so that they are dropped before the release.
 //!         #[allow(clippy::shadow_reuse, clippy::shadow_same, clippy::shadow_unrelated)]

@@ -74,9 +74,11 @@ impl Parameters {
             .find_map(|parameter| match &parameter.form {
                 Form::Hidden(hidden, pattern) if pattern::names(pattern).contains(name) => {
                     let pattern = pattern::borrowing(pattern, name);
+                    // `Ok(id)` matches every `Result<u64, !>`, but the compiler doesn't accept that
+                    // behind a reference. The body's own `let` still rejects a refutable pattern.
                     Some(quote_spanned! {mixed=>
                         #[allow(clippy::pattern_type_mismatch)]
-                        let #pattern = &#hidden;
+                        let #pattern = &#hidden else { __lockruntime_private::unreachable!() };
                     })
                 }
                 Form::Hidden(..) | Form::Named(_) => None,
@@ -120,7 +122,7 @@ impl Parameter {
                 subpat: None,
                 ..
             })
-        );
+        ) && !pattern::names(&typed.pat).is_empty();
         if plain || keep {
             let mut bindings = Vec::new();
             pattern::for_each_binding(&mut typed.pat, &mut |binding| {

@@ -7,7 +7,10 @@ use syn::{Pat, PatIdent, PatRest, PatWild, Token};
 /// Calls `found` for every binding, outermost first. Unit structs, constants and imported variants look like bindings. So code that uses these
 /// names must compile for both: `let One = One else { … };` does, a parameter called `One` doesn't.
 pub(crate) fn for_each_binding(pattern: &mut Pat, found: &mut dyn FnMut(&mut PatIdent)) {
-    if let Pat::Ident(binding) = pattern {
+    // `None` matches every `Option<!>`, and `let None = None` would have no type.
+    if let Pat::Ident(binding) = pattern
+        && binding.ident != "None"
+    {
         found(binding);
     }
     for_each_part(pattern, &mut |part| for_each_binding(part, found));
@@ -165,6 +168,7 @@ mod tests {
             ("whole @ Pair(a, _)", "whole a"),
             ("&(a, &b)", "a b"),
             ("(Ok(x) | Err(x))", "x"),
+            ("(id, None)", "id"),
             ("r#type", "r#type"),
         ] {
             let names: Vec<String> = names(&pattern(text))

@@ -13,6 +13,7 @@ mod lifetimes;
 mod lints;
 mod macros;
 mod modifiers;
+mod never;
 mod patterns;
 mod receivers;
 mod results;

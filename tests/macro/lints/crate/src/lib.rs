@@ -404,3 +404,30 @@ pub async fn respond_within(tx: &mut Transaction<'_>, id: u64) -> impl Responder
 pub async fn opaque_error(id: u64) -> Result<u64, impl Send> {
     return Answer::Ok(id);
 }
+
+/// What a leader returns.
+pub type Never = !;
+
+/// A leader whose type doesn't show that it is `!`.
+#[distributed_lock(key = "leader", or_else = |_| abort())]
+pub async fn lead_under_an_alias() -> Never {
+    abort()
+}
+
+/// A leader that may be skipped.
+///
+/// # Errors
+/// When the backend fails.
+#[distributed_lock(key = "leader", mode = "skip")]
+pub async fn lead_or_skip() -> Result<Option<!>, LockError> {
+    abort()
+}
+
+/// A pattern that only matches every value because `!` has none.
+///
+/// # Errors
+/// When the lock isn't to be had.
+#[distributed_lock(key = "certain:<text>")]
+pub async fn certain(Ok(text): Result<&str, !>) -> Answer<usize> {
+    return work(text).await;
+}
