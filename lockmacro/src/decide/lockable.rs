@@ -34,6 +34,8 @@ pub(crate) fn check(
             function.body.as_ref(),
             needs_result,
         ));
+    } else if function.never_returns() {
+        errors.extend(no_room_in_never(function, refusal));
     } else {
         errors.extend(no_room_for_a_refusal(
             &function.signature,
@@ -79,6 +81,19 @@ fn not_async(signature: &Signature, body: Option<&Body>, needs_result: bool) -> 
     )
 }
 
+fn no_room_in_never(function: &Function, refusal: Refusal<'_>) -> Option<Error> {
+    let (what, value) = match refusal {
+        Refusal::Skipped => ("a skipped call", "Option<!>"),
+        Refusal::Converted => ("a `LockError`", "!"),
+        Refusal::OrElse(_) | Refusal::Wrapped => return None,
+    };
+    let message = format!(
+        "a function that never returns can't report {what}; write `-> Result<{value}, E>` where \
+         `E: From<lockruntime::LockError>`, or add an `or_else` that never returns either"
+    );
+    Some(Error::new_spanned(function.output(), message))
+}
+
 /// The error for return types that clearly have no room for a `LockError`. The compiler checks all others by trait.
 fn no_room_for_a_refusal(
     signature: &Signature,
@@ -108,18 +123,6 @@ fn no_room_for_a_refusal(
             Type::Tuple(unit) if unit.elems.is_empty() && is_converted => Some(Error::new_spanned(
                 ty,
                 format!("`()` can't hold a `LockError`; {fix}"),
-            )),
-            Type::Never(_) if is_skipped => Some(Error::new_spanned(
-                ty,
-                "a function that never returns can't report a skipped call; write `-> \
-                 Result<Option<std::convert::Infallible>, E>` where `E: \
-                 From<lockruntime::LockError>`, or add an `or_else` that never returns either",
-            )),
-            Type::Never(_) if is_converted => Some(Error::new_spanned(
-                ty,
-                "a function that never returns can't report a `LockError`; write `-> \
-                 Result<std::convert::Infallible, E>` where `E: From<lockruntime::LockError>`, or \
-                 add an `or_else` that never returns either",
             )),
             Type::ImplTrait(_) if is_skipped => Some(Error::new_spanned(
                 ty,
@@ -182,7 +185,13 @@ mod tests {
             ("fn f() -> Pin<Box<dyn Future<Output = R>>>;", "no body"),
             ("async fn f() {}", "`f` returns nothing"),
             ("async fn f() -> () {}", "`()` can't hold"),
-            ("async fn f() -> ! {}", "never returns"),
+            ("async fn f() -> ! {}", "write `-> Result<!, E>`"),
+            ("async fn f() -> (!) {}", "never returns"),
+            ("async fn f() -> Infallible {}", "never returns"),
+            (
+                "fn f() -> Pin<Box<dyn Future<Output = !>>> { Box::pin(async { g() }) }",
+                "never returns",
+            ),
             ("struct S;", "not to a `struct`"),
             ("pub enum E {}", "not to a `enum`"),
             ("impl S { async fn f() {} }", "each method of this impl"),

@@ -3,6 +3,7 @@
 mod cfg;
 pub(crate) mod combinations;
 mod commits;
+mod endless;
 pub(crate) mod foreign_placeholders;
 mod interruptions;
 pub(crate) mod key;
@@ -64,11 +65,14 @@ pub(crate) fn plan<'a>(
         return None;
     };
     function.body.as_ref()?;
+    let holds_lock_error = matches!(kind.refusal, Refusal::Converted | Refusal::Skipped);
+    let is_endless = syn::parse2(function.output())
+        .is_ok_and(|output| endless::is_endless(&output, holds_lock_error));
     Some(Plan {
         kind,
         args,
         keys,
-        endless: args.endless.or(function.is_endless().then_some(true)),
+        endless: args.endless.or(is_endless.then_some(true)),
         has_own_log: matches!(kind.refusal, Refusal::Skipped) && function.returns_unit_or_option(),
         mistakes,
     })

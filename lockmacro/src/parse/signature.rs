@@ -110,24 +110,9 @@ impl Function {
         }
     }
 
-    /// Whether it is written as `-> !`.
+    /// Whether its output is `!`, as far as the type's spelling shows.
     pub(crate) fn never_returns(&self) -> bool {
-        matches!(&self.signature.output, ReturnType::Type(_, ty) if matches!(**ty, Type::Never(_)))
-    }
-
-    /// Whether its type says that it can't succeed, as a leader's does: `!`, or a `Result` of `!` or
-    /// its alias `Infallible`.
-    pub(crate) fn is_endless(&self) -> bool {
-        let output: String = self.output().to_string().split_whitespace().collect();
-        let value = output
-            .split(',')
-            .next()
-            .unwrap_or_default()
-            .trim_end_matches('>');
-        self.never_returns()
-            || ["<!", "<Infallible", "::Infallible"]
-                .iter()
-                .any(|end| value.ends_with(end))
+        syn::parse2(self.output()).is_ok_and(|output| is_never(&output))
     }
 
     /// Whether it returns `()` or an `Option`, as far as the type's spelling shows.
@@ -292,6 +277,18 @@ pub(crate) fn ungrouped(ty: &Type) -> &Type {
         Type::Group(group) => ungrouped(&group.elem),
         Type::Paren(parentheses) => ungrouped(&parentheses.elem),
         _ => ty,
+    }
+}
+
+/// Whether the type is `!`, or its alias `Infallible`.
+pub(crate) fn is_never(ty: &Type) -> bool {
+    match ungrouped(ty) {
+        Type::Never(_) => true,
+        Type::Path(ty) => {
+            let last = ty.path.segments.last();
+            last.is_some_and(|last| last.ident == "Infallible")
+        }
+        _ => false,
     }
 }
 

@@ -5,8 +5,10 @@ use std::future::pending;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use async_trait::async_trait;
 use lockruntime::testing::TestLocks;
 use lockruntime::{Event, LockError, distributed_lock};
+use tokio::task::JoinHandle;
 
 #[distributed_lock(key = "by its type")]
 async fn lead() -> Result<Infallible, LockError> {
@@ -28,8 +30,8 @@ async fn hang() -> Result<Result<(), Infallible>, LockError> {
     pending().await
 }
 
-#[tokio::test(start_paused = true)]
-async fn only_a_function_that_should_end_counts_as_stuck() {
+/// Runs a holder and a waiter of each call for a minute, and returns the keys that were reported.
+async fn list_stuck<F: Future>(calls: impl Fn() -> F) -> Vec<String> {
     let stuck = Arc::new(Mutex::new(Vec::new()));
     let seen = Arc::clone(&stuck);
     let locks = TestLocks::with(|builder| {
@@ -43,7 +45,23 @@ async fn only_a_function_that_should_end_counts_as_stuck() {
     });
     let locks = locks.unwrap();
     let manager = locks.manager();
-    let process = || async {
+    let both = manager.scope(async { tokio::join!(calls(), calls()) });
+    assert!(
+        tokio::time::timeout(Duration::from_secs(60), both)
+            .await
+            .is_err()
+    );
+    stuck.lock().unwrap().clone()
+}
+
+fn give_up(error: LockError) -> ! {
+    panic!("{error}")
+}
+
+#[tokio::test(start_paused = true)]
+async fn only_a_function_that_should_end_counts_as_stuck() {
+    let calls = || async {
+        let manager = lockruntime::LockManager::current().unwrap();
         tokio::join!(
             lead(),
             lead_forever(),
@@ -52,11 +70,64 @@ async fn only_a_function_that_should_end_counts_as_stuck() {
             manager.lock("by hand").endless().run(pending::<()>())
         )
     };
-    let both = manager.scope(async { tokio::join!(process(), process()) });
-    assert!(
-        tokio::time::timeout(Duration::from_secs(60), both)
-            .await
-            .is_err()
-    );
-    assert_eq!(*stuck.lock().unwrap(), ["stuck", "stuck"]);
+    assert_eq!(list_stuck(calls).await, ["stuck", "stuck"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn never_is_endless_from_a_macro_under_async_trait_and_as_infallible() {
+    macro_rules! leader {
+        ($name:ident, $key:literal, $ret:ty) => {
+            #[distributed_lock(key = $key, or_else = |error| give_up(error))]
+            async fn $name() -> $ret {
+                pending().await
+            }
+        };
+    }
+    leader!(from_a_macro, "from a macro", !);
+    leader!(in_a_result, "in a result", Result<!, ()>);
+
+    #[distributed_lock(key = "bare", or_else = give_up)]
+    async fn bare() -> Infallible {
+        pending().await
+    }
+
+    #[async_trait]
+    trait Job {
+        async fn run(&self) -> !;
+    }
+    #[async_trait]
+    impl Job for u8 {
+        #[distributed_lock(key = "boxed", or_else = give_up)]
+        async fn run(&self) -> ! {
+            pending().await
+        }
+    }
+
+    let calls = || async {
+        tokio::select! {
+            never = from_a_macro() => never,
+            never = bare() => never,
+            never = 1.run() => never,
+            _ = in_a_result() => {}
+            _ = hang() => {}
+        }
+    };
+    assert_eq!(list_stuck(calls).await, ["stuck", "stuck"]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_function_that_only_starts_an_endless_task_counts_as_stuck() {
+    type Answer<T> = Result<T, LockError>;
+
+    #[distributed_lock(key = "starts")]
+    async fn start() -> Result<JoinHandle<!>, LockError> {
+        pending().await
+    }
+    #[distributed_lock(key = "leads")]
+    async fn lead_under_an_alias() -> Answer<!> {
+        pending().await
+    }
+
+    let calls = || async { tokio::join!(start(), lead_under_an_alias()) };
+    assert_eq!(list_stuck(calls).await, ["starts", "starts"]);
 }
