@@ -6,7 +6,7 @@ use tests::lockctl::lockctl;
 use tests::masters::Masters;
 use tests::{RedisServer, tidy, timing, wire};
 
-use super::waiter;
+use super::{on_redis_and_postgres, waiter};
 
 #[tokio::test]
 async fn a_wrong_owner_changes_nothing() {
@@ -254,4 +254,33 @@ async fn an_operator_releases_the_holder_that_was_shown_and_no_later_one() {
     assert!(matches!(lost, Err(LockError::Lost { .. })), "{lost:?}");
     guard.release().await.unwrap();
     tidy::end(&server, "as-shown", timing::lease(), 1).await;
+}
+
+/// The key of `a:b` is listed as `id:a%3Ab`, and that text is also how `lock` names the other key.
+#[tokio::test]
+async fn a_listed_key_is_shown_and_released_while_its_other_reading_is_held() {
+    on_redis_and_postgres(async |url, locks| {
+        let take = async |id: &str| {
+            let key = lockruntime::key!("id:<id>");
+            locks.lock(&key).acquire().await.unwrap()
+        };
+        let guards = [take("a:b").await, take("a%3Ab").await];
+        let [first, second] = guards.each_ref().map(|it| it.owner_token().to_string());
+        let shown = lockctl(url, &["show", "id:a%3Ab", "--json"]).json();
+        assert_eq!(shown["held"]["owner"], first);
+
+        let output = lockctl(url, &["release", "id:a%3Ab", "--owner", &first]);
+        assert_eq!(output.code, SUCCESS, "{output:?}");
+        let left = locks.list("*").await.unwrap().locks;
+        let keys: Vec<_> = left.iter().map(|lock| &lock.key).collect();
+        assert_eq!(keys, ["id:a%253Ab"]);
+
+        let _again = take("a:b").await;
+        let output = lockctl(url, &["release", "id:a%3Ab", "--owner", &second]);
+        assert_eq!(output.code, SUCCESS, "{output:?}");
+        let left = locks.list("*").await.unwrap().locks;
+        let keys: Vec<_> = left.iter().map(|lock| &lock.key).collect();
+        assert_eq!(keys, ["id:a%3Ab"]);
+    })
+    .await;
 }

@@ -6,6 +6,7 @@ use std::time::Duration;
 use crate::backend::Held;
 use crate::backend::{MarkLabel, Patience, ReleaseRequest, Released};
 use crate::error::LockError;
+use crate::key::LockKey;
 use crate::manager::LockManager;
 use crate::options::{Mode, Sharing};
 use crate::token::OwnerToken;
@@ -35,36 +36,39 @@ impl LockManager {
     /// Same as [`snapshot`](Self::snapshot).
     pub async fn evict(&self, key: &str, owner: OwnerToken) -> Result<Released, LockError> {
         let (key, listed) = self.named(key)?;
-        // this token stands for several holders, not for one owner
-        if owner == OwnerToken::ALL {
-            return Ok(Released::NotHeld);
-        }
         for key in std::iter::once(key).chain(listed) {
-            let release = ReleaseRequest {
-                record: self.inner.naming.record(&key),
-                ticket: owner,
-                // how the owner shares the lock isn't known; a release of a reader's lock also releases an exclusive one, and all next
-                // holders get messages
-                sharing: Sharing::Read,
-                keep: None,
-                result: None,
-                attempt: None,
-                label: MarkLabel::default(),
-                queued_as: None,
-                date: None,
-                timeout: EVICTION,
-                patience: Patience::default(),
-            };
-            let released = self
-                .watchdog()
-                .call(move |backend| backend.release(release))
-                .await
-                .map_err(|source| LockError::from_backend(key, Mode::Queue, source))?;
+            let released = self.release_owner(key, owner).await?;
             if released != Released::NotHeld {
                 return Ok(released);
             }
         }
         Ok(Released::NotHeld)
+    }
+
+    async fn release_owner(&self, key: LockKey, owner: OwnerToken) -> Result<Released, LockError> {
+        // this token stands for several holders, not for one owner
+        if owner == OwnerToken::ALL {
+            return Ok(Released::NotHeld);
+        }
+        let release = ReleaseRequest {
+            record: self.inner.naming.record(&key),
+            ticket: owner,
+            // how the owner shares the lock isn't known; a release of a reader's lock also releases an exclusive one, and all next
+            // holders get messages
+            sharing: Sharing::Read,
+            keep: None,
+            result: None,
+            attempt: None,
+            label: MarkLabel::default(),
+            queued_as: None,
+            date: None,
+            timeout: EVICTION,
+            patience: Patience::default(),
+        };
+        self.watchdog()
+            .call(move |backend| backend.release(release))
+            .await
+            .map_err(|source| LockError::from_backend(key, Mode::Queue, source))
     }
 
     /// Like [`evict`](Self::evict), but also returns what was known about the holder.
@@ -74,13 +78,15 @@ impl LockManager {
         key: &str,
         owner: OwnerToken,
     ) -> Result<(Option<Held>, Released), LockError> {
-        let snapshot = self.snapshot(key).await?;
-        let mut holders = snapshot.held.into_iter().chain(snapshot.other_holders);
-        let held = holders.find(|held| held.owner == owner);
-        let released = match &held {
-            Some(_) => self.evict(key, owner).await?,
-            None => Released::NotHeld,
-        };
-        Ok((held, released))
+        // A text with `%` can name two keys, and both may be held. The owner says which is meant.
+        let (key, listed) = self.named(key)?;
+        for key in listed.into_iter().chain([key]) {
+            let snapshot = self.read_snapshot(key.clone()).await?;
+            let mut holders = snapshot.held.into_iter().chain(snapshot.other_holders);
+            if let Some(held) = holders.find(|held| held.owner == owner) {
+                return Ok((Some(held), self.release_owner(key, owner).await?));
+            }
+        }
+        Ok((None, Released::NotHeld))
     }
 }

@@ -74,12 +74,29 @@ impl LockManager {
         self.read_snapshot(listed.unwrap_or(key)).await
     }
 
+    /// Like [`snapshot`](Self::snapshot), but if both readings of the text are in use, this takes
+    /// the key that lists show with it, because that is where an operator has copied it from.
+    #[cfg(feature = "cli")]
+    pub(crate) async fn snapshot_preferring_listed(
+        &self,
+        key: &str,
+    ) -> Result<Snapshot, LockError> {
+        let (key, listed) = self.named(key)?;
+        if let Some(listed) = listed {
+            let snapshot = self.read_snapshot(listed).await?;
+            if snapshot.held.is_some() || !snapshot.waiting.is_empty() {
+                return Ok(snapshot);
+            }
+        }
+        self.read_snapshot(key).await
+    }
+
     #[cfg(any(feature = "cli", feature = "transaction"))]
     pub(crate) async fn is_held(&self, key: &LockKey) -> Result<bool, LockError> {
         Ok(self.read_snapshot(key.clone()).await?.held.is_some())
     }
 
-    async fn read_snapshot(&self, key: LockKey) -> Result<Snapshot, LockError> {
+    pub(super) async fn read_snapshot(&self, key: LockKey) -> Result<Snapshot, LockError> {
         self.ask_about(key, |backend, record| backend.snapshot(record))
             .await
     }

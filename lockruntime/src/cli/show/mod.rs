@@ -21,7 +21,7 @@ pub(super) async fn show(
     database: Option<&str>,
     screen: &mut Screen<'_>,
 ) -> Outcome {
-    let snapshot = match locks.snapshot(key).await {
+    let snapshot = match locks.snapshot_preferring_listed(key).await {
         Ok(snapshot) => snapshot,
         Err(error) => {
             let what = report::explain_broken(&error).ok_or(error)?;
