@@ -139,6 +139,31 @@ async fn the_details_belong_to_the_listed_key_and_not_to_its_other_reading() {
 }
 
 #[tokio::test]
+async fn a_listed_key_is_released_while_its_other_reading_is_held() {
+    let locks = LockManager::memory();
+    let listed = locks.lock("5%").acquire().await.unwrap();
+    let _other = locks.lock("5%25").acquire().await.unwrap();
+    let address = serve(Dashboard::new(locks.clone()).allow_release().into_router()).await;
+    let release = json!({ "key": "5%25", "owner": listed.owner_token().to_string() });
+    let (status, response) = request(address, "POST /release", &release.to_string()).await;
+    assert_eq!(status, 200, "{response}");
+    let left = locks.list("*").await.unwrap().locks;
+    let keys: Vec<_> = left.iter().map(|lock| &lock.key).collect();
+    assert_eq!(keys, ["5%2525"]);
+}
+
+#[tokio::test]
+async fn a_services_own_page_names_no_other_system() {
+    let server = RedisServer::start();
+    let locks = server.manager();
+    let _guard = locks.lock("boleto:42").acquire().await.unwrap();
+    let url = format!("redis://{}?app=shop&env=qa", server.address());
+    let address = serve(Dashboard::new(LockManager::from_url(&url).unwrap()).into_router()).await;
+    let update = poll(address, "/locks", |it| it["list"].is_object()).await;
+    assert_eq!(update["list"]["elsewhere"], json!([]));
+}
+
+#[tokio::test]
 async fn a_nested_router_checks_the_host_of_its_own_paths_only() {
     use tower_service::Service;
 

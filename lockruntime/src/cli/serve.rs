@@ -23,7 +23,7 @@ pub(super) async fn serve(locks: LockManager, page: Page, screen: &mut Screen<'_
     let address = listener.local_addr().map_err(failed)?;
     writeln!(screen.out, "http://{address}/ (press Ctrl-C to stop)")?;
     screen.out.flush()?;
-    let mut dashboard = Dashboard::new(locks);
+    let mut dashboard = Dashboard::new(locks).search_elsewhere();
     if page.allow_release {
         dashboard = dashboard.allow_release();
     }

@@ -1,6 +1,6 @@
 //! Reads the state of locks and servers, for operators.
 
-#[cfg(feature = "cli")]
+#[cfg(any(feature = "cli", feature = "dashboard"))]
 use std::collections::BTreeSet;
 #[cfg(any(feature = "cli", feature = "dashboard"))]
 use std::time::Duration;
@@ -223,7 +223,7 @@ impl LockManager {
 
     /// Other systems on this storage, by `app` and `environment`, that have locks with matching keys. If `lockctl` finds none here,
     /// `LOCK_APP` or `LOCK_ENV` may be wrong.
-    #[cfg(feature = "cli")]
+    #[cfg(any(feature = "cli", feature = "dashboard"))]
     pub(crate) async fn elsewhere(&self, pattern: &str) -> BTreeSet<(String, String)> {
         let listing = Listing::new("lib_lock:", &format!("*:*:{pattern}"));
         let listed = self
@@ -236,7 +236,7 @@ impl LockManager {
     }
 
     /// Like [`elsewhere`](Self::elsewhere), for the keys of interrupted attempts.
-    #[cfg(feature = "cli")]
+    #[cfg(any(feature = "cli", feature = "dashboard"))]
     pub(crate) async fn interrupted_elsewhere(&self, pattern: &str) -> BTreeSet<(String, String)> {
         let listing = Listing::new("lib_lock:", &format!("*:*:{pattern}"));
         let listed = self
@@ -286,7 +286,7 @@ impl LockManager {
     }
 
     /// The other systems among names of the form `app:environment:key` whose key matches.
-    #[cfg(feature = "cli")]
+    #[cfg(any(feature = "cli", feature = "dashboard"))]
     fn other_systems(
         &self,
         names: impl Iterator<Item = String>,

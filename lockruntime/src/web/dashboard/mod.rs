@@ -57,6 +57,7 @@ const POLICY: &str = "default-src 'none'; script-src 'unsafe-inline'; style-src 
 pub struct Dashboard {
     locks: LockManager,
     may_release: bool,
+    searches_elsewhere: bool,
     hosts: Vec<String>,
 }
 
@@ -66,6 +67,7 @@ impl Dashboard {
         Self {
             locks,
             may_release: false,
+            searches_elsewhere: false,
             hosts: Vec::new(),
         }
     }
@@ -73,6 +75,14 @@ impl Dashboard {
     /// Lets anyone who can open the page forcibly release locks, as [`LockManager::evict`] does.
     pub fn allow_release(mut self) -> Self {
         self.may_release = true;
+        self
+    }
+
+    /// Makes an empty list name the other systems that have entries, because `lockctl` may have got
+    /// the wrong `app` or `env`. A service knows its own, and its page must not show the others.
+    #[cfg(feature = "cli")]
+    pub(crate) fn search_elsewhere(mut self) -> Self {
+        self.searches_elsewhere = true;
         self
     }
 
@@ -91,7 +101,7 @@ impl Dashboard {
     /// Returns the router, with the page at `/`. You can serve this router directly, or nest it in
     /// another router.
     pub fn into_router(self) -> Router {
-        let scanner = Scanner::new(self.locks, self.may_release);
+        let scanner = Scanner::new(self.locks, self.may_release, self.searches_elsewhere);
         let router = Router::new()
             .route("/", get(page))
             .route("/locks", get(locks))

@@ -15,7 +15,7 @@ const $ = id => document.getElementById(id);
 let about = {}, list = null, listedAt = null, failure = '';
 // The rows whose details are open, by key.
 const details = new Map();
-let marks = null, marksAt = null, marksStatus = '';
+let marks = null, marksAt = null, marksAskedAt = null, marksStatus = '';
 let pressedAt = null;
 
 // One clock stands still while the machine sleeps, and the other can be set back.
@@ -265,7 +265,7 @@ function renderLocks() {
   const locks = list?.locks || [], held = locks.filter(lock => lock.held);
   const matches = readFilter();
   // Each age is read at another moment, so an order by age would change with every update.
-  const rows = [...locks].sort((a, b) => stateOf(a)[2] - stateOf(b)[2] || byKey(a, b));
+  const rows = [...locks].sort((a, b) => stateOf(a)[2] - stateOf(b)[2] || (b.waiting > 0) - (a.waiting > 0) || byKey(a, b));
   // An open row outlives its lock, in its place, because it shows the outcome of a release.
   [...$('locks').byId?.keys() || []].forEach((key, place) => {
     if (!details.has(key) || rows.some(lock => lock.key === key)) return;
@@ -279,18 +279,33 @@ function renderLocks() {
   $('none').hidden = rows.some(matches);
   set($('none'), !list ? 'Unknown: the locks have not been read yet.' : rows.length ? 'No lock matches this filter.'
     : list.gaps.length ? 'Unknown: the list is incomplete.' : 'No locks are held, and no calls are waiting.');
+  set($('elsewhere'), describeElsewhere('Locks', list));
   const waiting = locks.reduce((sum, lock) => sum + lock.waiting, 0), waits = locks.flatMap(lock => lock.waitsMs);
   if (list) set($('state'), (list.gaps.length ? 'at least ' : '') + held.length + ' held, ' + waiting + ' waiting');
   else if (failure) set($('state'), 'unknown');
   bars($('holds'), list && held.map(lock => lock.held.ageMs));
   bars($('waits'), list && waits);
   set($('waitsmore'), waits.length < waiting ? 'Only the ' + waits.length + ' at the front of their queues, of ' + waiting + '.' : '');
+  renderGone(matches);
+}
+
+// An empty list may only mean that `lockctl serve` was given the wrong names.
+function describeElsewhere(what, read) {
+  if (!read?.elsewhere.length) return '';
+  return [what + ' exist under another app or env. To see them, restart lockctl serve with:', ...read.elsewhere].join('\n');
+}
+
+function renderGone(matches) {
   const overdue = (list?.overdue || []).filter(matches).sort((a, b) => b.lastSeen.localeCompare(a.lastSeen) || byKey(a, b));
   const describe = gone => clean(' · ' + nameOf(gone.holder) + ' · last seen ' + gone.lastSeen);
   const create = gone => element('li', '', element('span', 'key', gone.label), describe(gone));
   $('overduecard').hidden = overdue.length === 0;
   set($('overduecount'), overdue.length);
   sync($('overdue'), overdue, gone => gone.key + gone.owner + gone.lastSeen, create, () => {});
+  set($('gone'), (list ? list.overdue.length : '?') + ' gone after missed renewals');
+  $('gone').disabled = overdue.length === 0;
+  set($('watched'), list?.watchedSince ? '· watched since ' + list.watchedSince + ', and only while a page is open'
+    : '· not watched until all locks can be read');
 }
 
 async function pollLocks() {
@@ -341,7 +356,7 @@ function renewalsOf(held) {
   return held.renewed ? ['on time', 'good state'] : ['none for ' + time(unrenewed) + ', expires in ' + time(held.remainingMs), 'bad'];
 }
 
-const callerOf = who => who ? [[who.host], [processOf(who)], [who.function || '–']] : [['?'], ['?'], ['?']];
+const callerOf = who => who ? [who.host, processOf(who), who.function || '–'].map(text => [text, 'words']) : [['?'], ['?'], ['?']];
 
 function createHolder(shown, held) {
   const line = element('tr', '', ...cells('host', 'process', 'function', 'held for', 'renewals', 'owner', ''));
@@ -375,7 +390,7 @@ async function readDetails(shown) {
   // The backend's order changes with every renewal.
   const holders = (lock.held ? [lock.held, ...lock.otherHolders] : []).sort((a, b) => a.fencingToken - b.fencingToken);
   sync(shown.holders.lastChild, holders, held => held.owner, held => createHolder(shown, held), (line, held) =>
-    fill(line.children, [...callerOf(held.holder), [time(held.ageMs), 'number'], renewalsOf(held), [held.owner || '–', 'faint']]));
+    fill(line.children, [...callerOf(held.holder), [time(held.ageMs), 'number'], renewalsOf(held), [held.owner || '–', 'faint words']]));
   const createWaiter = () => element('tr', '', ...cells('rank', 'waited', 'alive', 'host', 'process', 'function'));
   sync(shown.queue.lastChild, lock.waiting, ticket => ticket.ticket, createWaiter, (line, ticket) => fill(line.children,
     [[ticket.rank], [time(ticket.waitedMs), 'number'], ticket.alive ? ['yes', 'good'] : ['dead', 'bad'], ...callerOf(ticket.waiter)]));
@@ -404,9 +419,12 @@ async function release(shown, held, name) {
   if (shown.line.contains(document.activeElement)) shown.outcome.scrollIntoView({ block: 'nearest' });
 }
 
-// One request at a time, because all tabs share the browser's six connections.
+// One request at a time, because all tabs share the browser's six connections. So a row that the
+// filter hides would delay those in view.
 async function pollDetails() {
-  for (const shown of details.values()) await readDetails(shown);
+  for (const shown of details.values()) {
+    if (!shown.line.parentNode.hidden) await readDetails(shown);
+  }
 }
 
 // ---- Interrupted attempts
@@ -415,17 +433,28 @@ async function readMarks() {
   if (marksStatus === 'reading…') return;
   marksStatus = 'reading…';
   renderAges();
-  const asked = now();
+  const asked = marksAskedAt = now();
+  let read = null, status = '';
   try {
     // The server may have to wait for its turn to scan.
-    marks = await request('interrupted', TIMEOUT_MS * 50);
-    marks.keys.sort((a, b) => a.expiresAt.localeCompare(b.expiresAt) || byKey(a, b));
-    marksAt = asked;
-    marksStatus = '';
+    read = await request('interrupted', TIMEOUT_MS * 50);
+    read.keys.sort((a, b) => a.expiresAt.localeCompare(b.expiresAt) || byKey(a, b));
   } catch (error) {
-    marks = null;
-    marksStatus = 'failed to read the list: ' + error.message;
+    status = 'failed to read the list: ' + error.message;
   }
+  // A late reply must not open a list that was closed meanwhile.
+  if (marksAskedAt !== asked) return;
+  marks = read;
+  marksAt = asked;
+  marksStatus = status;
+  renderMarks();
+  renderAges();
+}
+
+function closeMarks() {
+  marks = marksAskedAt = null;
+  marksStatus = '';
+  $('read').focus();
   renderMarks();
   renderAges();
 }
@@ -451,6 +480,7 @@ function renderMarks() {
   sync($('markrows'), shown, mark => mark.expiresAt + mark.key, createMark, () => {});
   sync($('markgaps'), marks?.gaps || [], gap => gap, gap => element('li', '', gap), () => {});
   $('marks').hidden = shown.length === 0;
+  set($('markselsewhere'), describeElsewhere('Interrupted attempts', marks));
   set($('markmore'), shown.length < all.length ? shown.length + ' of ' + all.length + ' are shown; change the filter to see others.' : '');
 }
 
@@ -465,7 +495,7 @@ function renderAges() {
   set($('age'), list ? 'read ' + ago(listedAt) : '');
   set($('problem'), problem);
   $('problem').hidden = !problem;
-  for (const part of document.querySelectorAll('#table, #state, .chart')) part.classList.toggle('old', isOld);
+  for (const part of document.querySelectorAll('#table, #state, #watch, .chart')) part.classList.toggle('old', isOld);
   for (const shown of details.values()) {
     const isStale = Boolean(shown.failure) || (shown.readAt && since(shown.readAt) > OLD_MS);
     const read = shown.readAt ? 'These details were read ' + ago(shown.readAt) : "The details can't be read";
@@ -477,6 +507,7 @@ function renderAges() {
     + ". An attempt that still has its lease isn't listed, even if its process has died."
     + (marks.gaps.length ? ' The list is incomplete:' : '');
   set($('markstate'), marksStatus || count || '', marksStatus.startsWith('failed') || marks?.gaps.length ? 'bad' : 'faint');
+  $('close').hidden = !marks && !marksStatus;
   $('marklist').classList.toggle('old', Boolean(marks) && since(marksAt) > OLD_MARKS_MS);
 }
 
@@ -497,6 +528,8 @@ function applyFilter() {
 $('filter').value = history.state?.filter ?? '';
 $('filter').oninput = applyFilter;
 $('read').onclick = readMarks;
+$('close').onclick = closeMarks;
+$('gone').onclick = () => $('overduecard').querySelector('.scrolls').focus();
 addEventListener('pointerdown', () => { pressedAt = now(); });
 for (const type of ['pointerup', 'pointercancel']) addEventListener(type, () => { pressedAt = null; });
 addEventListener('keydown', event => {

@@ -5,6 +5,7 @@
 //! meanwhile can't leave a scan uncounted, or start a second one beside it. A page doesn't wait for
 //! a slow scan of the locks: it gets the latest list with its age, and asks again.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -16,15 +17,18 @@ use super::budget::Budget;
 use super::seen::Seen;
 use crate::manager::LockManager;
 use crate::os::clock::{self, Moment};
-use crate::report::{self, Advice, LockList, explain};
+use crate::report::{self, Advice, LockList, explain, word};
 
 /// Pages share a list that is younger than this, and wait this long for a newer one.
 const FRESH: Duration = Duration::from_millis(500);
+/// The search for other systems is a second scan, so an idle page only repeats it this often.
+const SEARCH_INTERVAL: Duration = Duration::from_secs(10);
 
 #[derive(Clone, Debug)]
 pub(super) struct Scanner {
     pub(super) locks: LockManager,
     pub(super) may_release: bool,
+    searches_elsewhere: bool,
     lock_scans: Arc<Mutex<LockScans>>,
     mark_scans: Arc<Mutex<MarkScans>>,
     latest: watch::Sender<Latest>,
@@ -35,6 +39,8 @@ struct LockScans {
     budget: Budget,
     seen: Seen,
     last_ended: Option<Moment>,
+    /// When other systems were last searched for locks, and which had some.
+    elsewhere: Option<(Moment, Vec<String>)>,
 }
 
 #[derive(Debug, Default)]
@@ -56,10 +62,11 @@ struct Latest {
 }
 
 impl Scanner {
-    pub(super) fn new(locks: LockManager, may_release: bool) -> Self {
+    pub(super) fn new(locks: LockManager, may_release: bool, searches_elsewhere: bool) -> Self {
         Self {
             locks,
             may_release,
+            searches_elsewhere,
             lock_scans: Arc::default(),
             mark_scans: Arc::default(),
             latest: watch::Sender::default(),
@@ -114,12 +121,26 @@ impl Scanner {
     async fn scan_marks(self, mut scans: OwnedMutexGuard<MarkScans>) -> Result<Arc<Value>, String> {
         let started = clock::now();
         let read = self.locks.list_interrupted("*").await;
+        let mut elsewhere = Vec::new();
+        if let Ok(list) = &read
+            && self.searches_elsewhere
+            && list.keys.is_empty()
+            && list.gaps.is_empty()
+        {
+            elsewhere = to_options(&self.locks.interrupted_elsewhere("*").await);
+        }
         if read.as_ref().is_ok_and(|list| list.gaps.is_empty()) {
             scans.budget.charge(started, clock::now());
         }
         let advice = Advice::new(String::new(), self.locks.system());
         let list = match read {
-            Ok(list) => Ok(Arc::new(report::interrupted(&list, &advice))),
+            Ok(list) => {
+                let mut described = report::interrupted(&list, &advice);
+                if let Some(fields) = described.as_object_mut() {
+                    fields.insert("elsewhere".to_owned(), json!(elsewhere));
+                }
+                Ok(Arc::new(described))
+            }
             Err(error) => Err(explain(&error)),
         };
         scans.last = Some((started, list.clone()));
@@ -137,6 +158,10 @@ impl Scanner {
             Ok(inventory) => Ok(LockList::complete(&self.locks, inventory).await),
             Err(error) => Err(error),
         };
+        let elsewhere = match &read {
+            Ok(list) => self.find_locks_elsewhere(list, &mut scans).await,
+            Err(_) => Vec::new(),
+        };
         let now = clock::now();
         scans.last_ended = Some(now);
         // An incomplete scan has waited for a server that is down, whose locks haven't ended.
@@ -150,6 +175,9 @@ impl Scanner {
             let mut described = report::list(&list);
             if let Some(fields) = described.as_object_mut() {
                 fields.insert("overdue".to_owned(), json!(scans.seen.list_gone(now)));
+                let since = scans.seen.watched_since(now);
+                fields.insert("watchedSince".to_owned(), json!(since));
+                fields.insert("elsewhere".to_owned(), json!(elsewhere));
             }
             described
         });
@@ -161,6 +189,30 @@ impl Scanner {
             }
         });
     }
+
+    /// The other systems that have locks, if this one certainly has none.
+    async fn find_locks_elsewhere(&self, list: &LockList, scans: &mut LockScans) -> Vec<String> {
+        let is_idle = list.inventory.locks.is_empty() && list.inventory.gaps.is_empty();
+        if !self.searches_elsewhere || !is_idle {
+            return Vec::new();
+        }
+        if let Some((at, systems)) = &scans.elsewhere
+            && clock::now().since(*at) < SEARCH_INTERVAL
+        {
+            return systems.clone();
+        }
+        let systems = to_options(&self.locks.elsewhere("*").await);
+        scans.elsewhere = Some((clock::now(), systems.clone()));
+        systems
+    }
+}
+
+/// The options of `lockctl` that select each of these systems.
+fn to_options(systems: &BTreeSet<(String, String)>) -> Vec<String> {
+    let options = systems
+        .iter()
+        .map(|(app, environment)| format!("--app {} --env {}", word(app), word(environment)));
+    options.collect()
 }
 
 #[expect(

@@ -14,6 +14,9 @@ use crate::token::OwnerToken;
 /// How many holders that have gone are kept, and for how long. The page names both limits.
 const MAX_GONE: usize = 1_000;
 const GONE_TTL: Duration = Duration::from_mins(15);
+/// Lists are only read while a page is open. After a longer break than this, a holder with the
+/// default lease may have become overdue and vanished unseen.
+const MAX_BREAK: Duration = Duration::from_secs(10);
 
 #[derive(Debug, Default)]
 pub(super) struct Seen {
@@ -22,11 +25,15 @@ pub(super) struct Seen {
     /// The latest of those that have gone. Two lists don't show whether such a lock has expired,
     /// or was released after all.
     gone: VecDeque<(Moment, Value)>,
+    /// When the previous list was read, and the date of the first one since the last break.
+    watch: Option<(Moment, String)>,
 }
 
 impl Seen {
     pub(super) fn note(&mut self, list: &LockList, now: Moment) {
         let seen_at = humantime::format_rfc3339_seconds(report::date(now)).to_string();
+        let since = self.watched_since(now).unwrap_or(&seen_at).to_owned();
+        self.watch = Some((now, since));
         let before = std::mem::take(&mut self.present);
         let mut holders = HashSet::new();
         for lock in &list.inventory.locks {
@@ -57,6 +64,12 @@ impl Seen {
             }
         }
         self.gone.truncate(MAX_GONE);
+    }
+
+    /// The date since which complete lists have been read without a break, if that still lasts.
+    pub(super) fn watched_since(&self, now: Moment) -> Option<&str> {
+        let (last, since) = self.watch.as_ref()?;
+        (now.since(*last) <= MAX_BREAK).then_some(since)
     }
 
     pub(super) fn list_gone(&self, now: Moment) -> Vec<&Value> {
@@ -93,6 +106,24 @@ mod tests {
             seen.note(&list, now);
             assert_eq!(seen.list_gone(now).len(), gone);
         }
+    }
+
+    #[test]
+    fn the_watch_starts_again_after_a_break() {
+        let start = crate::os::clock::now();
+        let mut seen = Seen::default();
+        assert_eq!(seen.watched_since(start), None);
+        seen.note(&LockList::default(), start);
+        let first = seen.watched_since(start).unwrap().to_owned();
+        let last = start + MAX_BREAK * 2;
+        for now in [start + MAX_BREAK, last] {
+            seen.note(&LockList::default(), now);
+            assert_eq!(seen.watched_since(now), Some(&*first));
+        }
+        let later = last + MAX_BREAK * 2;
+        assert_eq!(seen.watched_since(later), None);
+        seen.note(&LockList::default(), later);
+        assert!(seen.watched_since(later).unwrap() > first.as_str());
     }
 
     #[test]
