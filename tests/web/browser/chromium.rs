@@ -114,6 +114,14 @@ impl Chromium {
         layouts.unwrap()["value"].as_u64().unwrap()
     }
 
+    /// Gives the page this width, in CSS pixels.
+    pub(super) fn resize(&mut self, width: u32) {
+        let screen =
+            json!({ "width": width, "height": 800, "deviceScaleFactor": 1, "mobile": false });
+        self.call("Emulation.setDeviceMetricsOverride", screen);
+        self.until(&format!("innerWidth === {width}"));
+    }
+
     pub(super) fn reload(&mut self) {
         self.evaluate("window.isBeforeReload = true");
         self.call("Page.reload", json!({}));

@@ -1,6 +1,9 @@
 //! The dashboard in real Chromium, which `./tests/run --rest` provides.
 
 mod chromium;
+mod hosts;
+mod layout;
+mod lists;
 mod rows;
 mod updates;
 

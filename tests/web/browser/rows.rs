@@ -17,7 +17,7 @@ pub(super) fn list_texts(page: &mut Chromium, selector: &str) -> Value {
     ))
 }
 
-fn filter(page: &mut Chromium, text: &str) {
+pub(super) fn filter(page: &mut Chromium, text: &str) {
     page.click("#filter");
     page.evaluate("$('filter').select()");
     page.type_text(text);

@@ -1,0 +1,123 @@
+//! What stays in view on a laptop and on a phone.
+
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use serde_json::json;
+use tests::{RedisServer, wire};
+
+use super::chromium::Chromium;
+use super::hosts::interrupt;
+use super::rows::list_texts;
+use super::{ROW, connect, hold, open_lockctl, wait};
+
+const PHONE: u32 = 375;
+const LONG_NAME: &str = "payments::settlement::reconciliation::settle_pending_boletos";
+
+fn is_in_view(page: &mut Chromium, selector: &str) -> bool {
+    let is_inside = page.evaluate(&format!(
+        "{{ const box = document.querySelector({selector:?}).getBoundingClientRect();
+            box.height > 0 && box.top >= 0 && box.bottom <= innerHeight && box.right <= innerWidth }}"
+    ));
+    is_inside == true
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs Chromium; ./tests/run --rest runs it"]
+async fn long_names_wrap_so_that_nothing_scrolls_sideways() {
+    let server = RedisServer::start();
+    let locks = connect(&server.url()).await;
+    interrupt(&locks, &format!("payout:{}", "7".repeat(60))).await;
+    let _holder = hold(&locks, LONG_NAME).await;
+    let _waiter = wait(&locks, LONG_NAME).await;
+    // This row has a long state, and the longest text about renewals.
+    let request = locks.lock("report:monthly:2027-01").permits(2);
+    let request = request.name_of(LONG_NAME).lease(Duration::from_hours(1));
+    let shared = request.acquire().await.unwrap();
+    let raw = server.raw();
+    let holders = format!("{}:h", wire::queue("report:monthly:2027-01"));
+    let ends = (raw.time().as_millis() + 600_000).to_string();
+    raw.run::<()>(&["ZADD", &holders, &ends, &shared.owner_token().to_string()]);
+    let (_lockctl, mut page) = open_lockctl(&server.url());
+    page.until_text("#locks", "1 of 1 not renewed");
+    page.click(&format!("{ROW} button"));
+    page.until_text(".queue", LONG_NAME);
+    page.click(".lock button");
+    page.until_text(".holders", "none for");
+    page.click("#read");
+    page.until_text("#markstate", "1 interrupted");
+    for width in [1_280, 1_024, 980, 768, PHONE] {
+        page.resize(width);
+        let too_wide = page.evaluate(
+            "[...document.querySelectorAll('html, #table, .scrolls')]
+                .filter(box => box.scrollWidth > box.clientWidth).map(box => box.innerText)",
+        );
+        assert_eq!(too_wide, json!([]), "at {width} px");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs Chromium; ./tests/run --rest runs it"]
+async fn a_lock_with_waiters_leads_the_others_in_its_state() {
+    let server = RedisServer::start();
+    let locks = connect(&server.url()).await;
+    let keys = ["a:1", "a:2", "boleto:42"];
+    let take = async |key| {
+        let request = locks.lock(key).lease(Duration::from_hours(1));
+        request.acquire().await.unwrap()
+    };
+    let guards = join_all(keys.map(take)).await;
+    let _waiter = wait(&locks, "pay::waits").await;
+    // A holder's token is the time of its grant, in microseconds.
+    let raw = server.raw();
+    for (key, guard) in keys.into_iter().zip(&guards) {
+        let record: String = raw.run(&["GET", &wire::record(key)]);
+        let token = guard.fencing_token().get();
+        let older = record.replace(&token.to_string(), &(token - 360_000_000).to_string());
+        raw.run::<()>(&["SET", &wire::record(key), &older, "KEEPTTL"]);
+    }
+    let (_lockctl, mut page) = open_lockctl(&server.url());
+    page.until_text("#state", "3 held, 1 waiting");
+    for state in ["held for a long time", "not renewed"] {
+        page.until(&format!(
+            "[...document.querySelectorAll('.lock .state')].every(it => it.innerText === {state:?})"
+        ));
+        assert_eq!(
+            list_texts(&mut page, ".lock button"),
+            json!(["boleto:42", "a:1", "a:2"]),
+            "{state}"
+        );
+        for key in keys {
+            raw.run::<()>(&["EXPIRE", &wire::record(key), "600"]);
+        }
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs Chromium; ./tests/run --rest runs it"]
+async fn the_top_of_a_phones_page_counts_the_holders_that_have_gone_and_leads_to_them() {
+    let server = RedisServer::start();
+    let locks = connect(&server.url()).await;
+    let keys: Vec<_> = (0..75).map(|id| format!("order:{id}")).collect();
+    let take = async |key: &String| {
+        let request = locks.lock(key).lease(Duration::from_hours(1));
+        request.acquire().await.unwrap()
+    };
+    let _guards = join_all(keys.iter().map(take)).await;
+    let dead: Vec<_> = keys.iter().take(25).map(|key| wire::record(key)).collect();
+    let raw = server.raw();
+    for record in &dead {
+        raw.run::<()>(&["EXPIRE", record, "600"]);
+    }
+    let (_lockctl, mut page) = open_lockctl(&server.url());
+    page.resize(PHONE);
+    page.until("document.querySelectorAll('.lock .bad').length === 25");
+    for record in &dead {
+        raw.run::<()>(&["DEL", record]);
+    }
+    page.until_text("#gone", "25 gone");
+    assert!(is_in_view(&mut page, "#gone"));
+    assert!(!is_in_view(&mut page, "#overduecard"));
+    page.click("#gone");
+    assert!(is_in_view(&mut page, "#overdue li"));
+}
