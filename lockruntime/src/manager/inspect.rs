@@ -1,6 +1,6 @@
 //! Reads the state of locks and servers, for operators.
 
-#[cfg(feature = "cli")]
+#[cfg(any(feature = "cli", feature = "dashboard"))]
 use std::collections::BTreeSet;
 #[cfg(any(feature = "cli", feature = "dashboard"))]
 use std::time::Duration;
@@ -74,12 +74,29 @@ impl LockManager {
         self.read_snapshot(listed.unwrap_or(key)).await
     }
 
+    /// Like [`snapshot`](Self::snapshot), but if both readings of the text are in use, this takes
+    /// the key that lists show with it, because that is where an operator has copied it from.
+    #[cfg(feature = "cli")]
+    pub(crate) async fn snapshot_preferring_listed(
+        &self,
+        key: &str,
+    ) -> Result<Snapshot, LockError> {
+        let (key, listed) = self.named(key)?;
+        if let Some(listed) = listed {
+            let snapshot = self.read_snapshot(listed).await?;
+            if snapshot.held.is_some() || !snapshot.waiting.is_empty() {
+                return Ok(snapshot);
+            }
+        }
+        self.read_snapshot(key).await
+    }
+
     #[cfg(any(feature = "cli", feature = "transaction"))]
     pub(crate) async fn is_held(&self, key: &LockKey) -> Result<bool, LockError> {
         Ok(self.read_snapshot(key.clone()).await?.held.is_some())
     }
 
-    async fn read_snapshot(&self, key: LockKey) -> Result<Snapshot, LockError> {
+    pub(super) async fn read_snapshot(&self, key: LockKey) -> Result<Snapshot, LockError> {
         self.ask_about(key, |backend, record| backend.snapshot(record))
             .await
     }
@@ -206,7 +223,7 @@ impl LockManager {
 
     /// Other systems on this storage, by `app` and `environment`, that have locks with matching keys. If `lockctl` finds none here,
     /// `LOCK_APP` or `LOCK_ENV` may be wrong.
-    #[cfg(feature = "cli")]
+    #[cfg(any(feature = "cli", feature = "dashboard"))]
     pub(crate) async fn elsewhere(&self, pattern: &str) -> BTreeSet<(String, String)> {
         let listing = Listing::new("lib_lock:", &format!("*:*:{pattern}"));
         let listed = self
@@ -219,7 +236,7 @@ impl LockManager {
     }
 
     /// Like [`elsewhere`](Self::elsewhere), for the keys of interrupted attempts.
-    #[cfg(feature = "cli")]
+    #[cfg(any(feature = "cli", feature = "dashboard"))]
     pub(crate) async fn interrupted_elsewhere(&self, pattern: &str) -> BTreeSet<(String, String)> {
         let listing = Listing::new("lib_lock:", &format!("*:*:{pattern}"));
         let listed = self
@@ -269,7 +286,7 @@ impl LockManager {
     }
 
     /// The other systems among names of the form `app:environment:key` whose key matches.
-    #[cfg(feature = "cli")]
+    #[cfg(any(feature = "cli", feature = "dashboard"))]
     fn other_systems(
         &self,
         names: impl Iterator<Item = String>,
