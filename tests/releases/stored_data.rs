@@ -73,7 +73,7 @@ async fn a_stored_crowd_admits_a_reader_and_keeps_a_writer_out() {
         assert_eq!(today.ask("try crowd"), "busy", "{name}");
         opened += 1;
     }
-    assert_eq!(opened, 5);
+    assert_eq!(opened, 7);
 }
 
 #[test]
@@ -135,8 +135,8 @@ fn stored_results_and_responses_are_replayed() {
     assert_eq!(
         replayed.collect::<Vec<_>>(),
         [
-            0, 16, 16, 19, 18, 18, 16, 21, 16, 18, 21, 21, 18, 18, 24, 24, 23, 23, 23, 23, 26, 19,
-            19, 23, 23
+            0, 16, 16, 19, 21, 18, 18, 16, 21, 16, 18, 21, 21, 18, 18, 24, 24, 26, 23, 23, 23, 23,
+            26, 19, 19, 23, 23
         ]
     );
 }
@@ -154,7 +154,7 @@ async fn a_stored_result_keeps_its_extra_and_its_ten_years() {
         assert_eq!(ttl.unwrap().unwrap().as_secs() / 86_400, 3_652, "{name}");
         opened += 1;
     }
-    assert_eq!(opened, 2);
+    assert_eq!(opened, 4);
 }
 
 #[test]
@@ -167,6 +167,27 @@ fn an_erased_value_stays_erased_and_a_forgotten_result_is_paid_again_once() {
         let pay = "once function undone 100";
         Peer::today(&recording.storage).assert_replays(pay, &today.ask(pay));
     });
+    assert_eq!(opened.count(), 4);
+}
+
+#[test]
+fn a_recorded_receipt_only_goes_to_its_owner_also_from_a_recorded_mark() {
+    let opened = Recording::with("resolve 43").map(|Recording { name, storage, .. }| {
+        let mut today = Peer::today(&storage);
+        // 41 was recorded with its value, 42 is still a mark, and 43 is a resolved one.
+        today.ask("resolve 42");
+        for id in [41, 42, 43] {
+            for (user, cents, value) in [
+                (2, 990, json!("no result")),
+                (1, 5, json!("no result")),
+                (1, 990, json!(7)),
+            ] {
+                let retry = format!("invoice {user} {id} {cents}");
+                let answer = json!({ "ran": false, "value": value });
+                assert_eq!(today.ask(&retry), answer, "{name}: {retry}");
+            }
+        }
+    });
     assert_eq!(opened.count(), 2);
 }
 
@@ -178,7 +199,7 @@ fn results_that_were_stored_with_migration_6_keep_their_keys_without_their_locks
         let output = lockctl(&storage.url(), &["results", "order:e*", "--json"]);
         Some((output.code, output.json()["count"].take()))
     });
-    assert_eq!(opened.collect::<Vec<_>>(), [(0, json!(2))]);
+    assert_eq!(opened.collect::<Vec<_>>(), [(0, json!(2)), (0, json!(2))]);
 }
 
 #[test]
@@ -222,7 +243,7 @@ fn stored_marks_of_dropped_calls_and_of_a_dead_process_are_found() {
     assert_eq!(
         found.collect::<Vec<_>>(),
         [
-            0, 2, 2, 2, 2, 2, 0, 2, 2, 2, 4, 4, 4, 4, 4, 4, 4, 4, 4, 4, 4, 4, 4, 4, 4
+            0, 2, 2, 2, 2, 2, 2, 0, 2, 2, 2, 4, 4, 4, 4, 4, 4, 4, 4, 4, 4, 4, 4, 4, 4, 4, 4
         ]
     );
 }
@@ -245,7 +266,7 @@ async fn a_stored_label_keeps_its_start_its_ttl_and_its_fingerprint() {
         }
         opened += 1;
     }
-    assert_eq!(opened, 5);
+    assert_eq!(opened, 7);
 }
 
 #[test]
@@ -264,7 +285,7 @@ fn a_stored_claim_blocks_its_key_and_the_other_rows_of_within_do_not() {
     });
     assert_eq!(
         opened.collect::<Vec<_>>(),
-        [["locked", "removed-claim"]; 11]
+        [["locked", "removed-claim"]; 12]
     );
 }
 
