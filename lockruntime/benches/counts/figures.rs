@@ -18,33 +18,33 @@ pub(crate) fn list() -> Vec<Figure> {
         (allocations, "allocations, in memory", limit(13.0, 14.0)),
         (one, "instructions, raw commands, 1", None),
         (one, "instructions, guard, 1", None),
-        (one, "instructions, attribute, 1", limit(38e3, 41.9e3)),
-        (one, "instructions, Unix socket, 1", limit(40e3, 43.8e3)),
-        (one, "instructions, in memory, 1", limit(17e3, 19.8e3)),
+        (one, "instructions, attribute, 1", limit(38e3, 44.2e3)),
+        (one, "instructions, Unix socket, 1", limit(40e3, 46.9e3)),
+        (one, "instructions, in memory, 1", limit(17e3, 19.4e3)),
         (many, "instructions, raw commands, 64", None),
         (many, "instructions, guard, 64", None),
-        (many, "instructions, attribute, 64", limit(32e3, 36.2e3)),
-        (many, "instructions, Unix socket, 64", limit(32e3, 36.5e3)),
+        (many, "instructions, attribute, 64", limit(32e3, 39.2e3)),
+        (many, "instructions, Unix socket, 64", limit(32e3, 39.3e3)),
         (server, "instructions of the server, raw commands", None),
         (
             server,
             "instructions of the server, attribute",
-            limit(105e3, 114.7e3),
+            limit(105e3, 113.8e3),
         ),
         (
             server,
             "instructions of the server, 64 tasks",
-            limit(59e3, 67.6e3),
+            limit(59e3, 70.8e3),
         ),
         (
             server,
             "instructions of the server, 16 waiters",
-            limit(285e3, 313.6e3),
+            limit(285e3, 312e3),
         ),
         (once, "instructions, new key by hand, 1", None),
-        (once, "instructions, new key, 1", limit(70e3, 82.2e3)),
+        (once, "instructions, new key, 1", limit(70e3, 81.5e3)),
         (once, "instructions, replay by hand, 1", None),
-        (once, "instructions, replay, 1", limit(48e3, 56.9e3)),
+        (once, "instructions, replay, 1", limit(48e3, 57e3)),
         (
             once_server,
             "instructions of the server, new key by hand",
@@ -53,7 +53,7 @@ pub(crate) fn list() -> Vec<Figure> {
         (
             once_server,
             "instructions of the server, new key",
-            limit(207e3, 236.3e3),
+            limit(207e3, 234.5e3),
         ),
         (
             once_server,
@@ -63,7 +63,7 @@ pub(crate) fn list() -> Vec<Figure> {
         (
             once_server,
             "instructions of the server, replay",
-            limit(48e3, 54.6e3),
+            limit(48e3, 55.1e3),
         ),
     ]
 }

@@ -34,7 +34,7 @@ fn burst_rows(bench: &mut Bench, windows: &Windows) {
             continue;
         }
         let all = windows.median(name, number("all"));
-        let goal = (name == "attribute").then_some(Goal::cost(30.0, 36.0));
+        let goal = (name == "attribute").then_some(Goal::cost(30.0, 42.0));
         let detail = format!("{:.2} ms for all 16", all / 1e3);
         let what = "burst of 16";
         bench

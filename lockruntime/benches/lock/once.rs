@@ -18,10 +18,10 @@ const KEYS: [(Keys, &str); 2] = [(Keys::New, "new keys"), (Keys::Replayed, "repl
 
 /// Each load's name and tasks, and the ratios that set its gates for new keys and for replays.
 const LOADS: [(&str, usize, [f64; 2]); 4] = [
-    ("one task", 1, [0.59, 0.65]),
-    ("16 tasks", 16, [0.53, 0.39]),
-    ("64 tasks", 64, [0.37, 0.42]),
-    ("256 tasks", 256, [0.33, 0.41]),
+    ("one task", 1, [0.79, 0.63]),
+    ("16 tasks", 16, [0.54, 0.38]),
+    ("64 tasks", 64, [0.42, 0.48]),
+    ("256 tasks", 256, [0.27, 0.51]),
 ];
 
 pub(crate) fn run(bench: &mut Bench) {
@@ -37,7 +37,7 @@ pub(crate) fn run(bench: &mut Bench) {
     // tokio's timers count in milliseconds, so a round trip takes about 4 ms.
     proxy.delay(Duration::from_micros(500));
     let payers = connect(bench, &proxy.address());
-    let load = ("one task through a slow proxy", 1, [0.84, 0.81]);
+    let load = ("one task through a slow proxy", 1, [1.0, 0.97]);
     compare_speed(bench, &raw, &payers, load);
 
     // An append-only file's buffer would count as memory of the keys.
@@ -134,7 +134,7 @@ fn count_traffic(bench: &mut Bench, raw: &Raw, [by_hand, once]: &[Payer; 2]) {
             970.0,
             1_060.0,
         ),
-        ("bytes stored for a key", Keys::New, memory, 510.0, 560.0),
+        ("bytes stored for a key", Keys::New, memory, 510.0, 548.0),
     ] {
         let read = || -> f64 {
             let info: redis::InfoDict = raw.run(&["INFO"]);

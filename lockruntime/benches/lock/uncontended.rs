@@ -25,10 +25,10 @@ const PEERS: [&str; 2] = ["async-redis-lock", "rslock"];
 /// For each load, the goal and today's figure against each peer.
 type Limits = [[(f64, f64); 2]; 4];
 const PLAIN: Limits = [
-    [(1.1, 0.88), (0.85, 0.89)],
-    [(1.0, 0.85), (0.7, 0.69)],
-    [(1.0, 0.83), (0.95, 0.72)],
-    [(1.1, 1.03), (1.0, 0.98)],
+    [(1.1, 1.03), (0.85, 0.78)],
+    [(1.0, 0.79), (0.7, 0.57)],
+    [(1.0, 0.85), (0.95, 0.72)],
+    [(1.1, 1.11), (1.0, 1.02)],
 ];
 const OVER_TLS: Limits = [
     [(1.0, 0.92), (0.8, 0.88)],

@@ -17,16 +17,16 @@ pub(crate) const CHILD: &str = "pay-as-child";
 const REQUESTS: [(Client, [[u32; 4]; 4]); 2] = [
     (
         Client::Sqlx,
-        [[6, 4, 5, 4], [6, 4, 5, 3], [9, 5, 10, 4], [9, 5, 12, 6]],
+        [[6, 4, 5, 4], [6, 4, 5, 3], [9, 6, 10, 4], [9, 5, 12, 6]],
     ),
     (
         Client::Deadpool,
-        [[5, 4, 5, 4], [5, 3, 5, 3], [7, 5, 9, 4], [7, 5, 11, 6]],
+        [[5, 4, 5, 4], [5, 3, 5, 3], [7, 6, 9, 4], [7, 5, 11, 6]],
     ),
 ];
 /// The gates for a payment with `within`, a tenth above the figures in `results.md`.
 const MOST_BYTES_OF_LOG: f64 = 875.0;
-const MOST_INSTRUCTIONS: f64 = 113_000.0;
+const MOST_INSTRUCTIONS: f64 = 111_600.0;
 
 /// Round trips are counted by proxies in front of both servers, and statements by `pg_stat_statements`.
 pub(crate) async fn print_requests(redis: &RedisServer) -> Outcome<Misses> {

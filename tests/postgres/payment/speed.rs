@@ -58,14 +58,14 @@ const STEADY: Load = Load {
     copies: 1,
     pool: 24,
     pause: Duration::ZERO,
-    today: [0.76, 0.33, 0.25],
+    today: [0.80, 0.33, 0.29],
     goals: None,
 };
 pub(crate) const LOADS: [Load; 8] = [
     Load {
         name: "16 tasks, `fsync = off`",
         fsync: "fsync=off",
-        today: [0.69, 0.30, 0.22],
+        today: [0.72, 0.26, 0.23],
         goals: Some([0.55, 0.26, 0.20]),
         ..STEADY
     },
@@ -80,7 +80,7 @@ pub(crate) const LOADS: [Load; 8] = [
         copies: 8,
         pool: 10,
         pause: Duration::from_millis(50),
-        today: [0.94, 2.4, 1.5],
+        today: [0.94, 2.15, 1.67],
         goals: Some([0.74, 2.12, 1.46]),
         ..STEADY
     },
@@ -90,35 +90,35 @@ pub(crate) const LOADS: [Load; 8] = [
         is_far: true,
         tasks: 4,
         turns: 12,
-        today: [0.94, 0.54, 0.46],
+        today: [0.95, 0.54, 0.49],
         ..STEADY
     },
     Load {
         name: "tokio-postgres, prepared",
         client: Client::Deadpool,
         turns: 12,
-        today: [0.75, 0.29, 0.21],
+        today: [0.76, 0.27, 0.22],
         ..STEADY
     },
     Load {
         name: "tokio-postgres, unprepared",
         client: Client::TokioPostgres,
         turns: 12,
-        today: [0.35, 0.29, 0.21],
+        today: [0.35, 0.26, 0.22],
         ..STEADY
     },
     Load {
         name: "replays",
         work: Work::RepeatedCalls,
         turns: 12,
-        today: [0.61, 0.35, 0.21],
+        today: [0.63, 0.27, 0.24],
         ..STEADY
     },
     Load {
         name: "one hot key, against `FOR UPDATE`",
         work: Work::HotKey,
         turns: 4,
-        today: [0.72, 0.42, 0.24],
+        today: [0.68, 0.36, 0.22],
         ..STEADY
     },
 ];
