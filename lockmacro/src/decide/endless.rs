@@ -54,6 +54,7 @@ mod tests {
             ("Result<Option<!>, E>", true),
             ("Option<io::Result<!>>", true),
             ("()", false),
+            ("Infallible<u8>", false),
             ("JoinHandle<!>", false),
             ("Result<JoinHandle<!>, E>", false),
             ("Result<Vec<Result<!, E>>, E>", false),

@@ -286,7 +286,7 @@ pub(crate) fn is_never(ty: &Type) -> bool {
         Type::Never(_) => true,
         Type::Path(ty) => {
             let last = ty.path.segments.last();
-            last.is_some_and(|last| last.ident == "Infallible")
+            last.is_some_and(|last| last.ident == "Infallible" && last.arguments.is_none())
         }
         _ => false,
     }
