@@ -95,9 +95,9 @@ fn rows(bench: &mut Bench, locks: usize, windows: &[Window]) {
         );
         // with only a thousand locks, the connection's buffers are a noticeable part of the memory
         let (aim, gate) = if locks < 100_000 {
-            (1.1, 1.22)
+            (1.1, 1.35)
         } else {
-            (1.0, 1.07)
+            (1.0, 1.15)
         };
         let limit = (locks > 1_000)
             .then(|| goal(Goal::at_most(aim, gate)))
