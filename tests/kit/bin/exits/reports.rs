@@ -102,6 +102,9 @@ pub(crate) fn run(name: &str, runtime: &Runtime) -> Outcome {
         // The server is paused by then, so this leaves the call in its release.
         runtime.block_on(select(&mut call, pin!(has_run.notified())));
     } else {
+        // The exit can't see the calls of a watchdog that is busy, so it would wait for that.
+        runtime.block_on(locks.health())?;
+        timing::block_until("the watchdog is idle", timing::timeout(), is_alone_awake);
         await_test();
     }
     let forks = name == "waits_and_forks";
@@ -133,6 +136,13 @@ pub(crate) fn run(name: &str, runtime: &Runtime) -> Outcome {
     };
     sender.send(std::thread::spawn(work))?;
     std::process::exit(0)
+}
+
+/// Whether all other threads of this process sleep.
+fn is_alone_awake() -> bool {
+    let threads = std::fs::read_dir("/proc/self/task").unwrap().flatten();
+    let states = threads.filter_map(|it| std::fs::read_to_string(it.path().join("status")).ok());
+    states.filter(|it| !it.contains("State:\tS")).count() == 1
 }
 
 /// Background work reports without the manager's observer.
