@@ -124,7 +124,7 @@ impl Deployment {
     }
 
     async fn count_tasks(&self, state: &str) -> usize {
-        let command = redis::Cmd::scard(format!("orders:{state}"));
+        let command = redis::Cmd::zcard(format!("orders:{state}"));
         self.ask_queue(command).await
     }
 
