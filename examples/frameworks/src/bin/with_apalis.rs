@@ -4,15 +4,15 @@
 //!
 //! ```text
 //! cargo add lockruntime --git URL --features axum    # URL is the address of its repository
-//! cargo add apalis@1 apalis-redis@1 axum@0.8 futures-util serde_json tracing-subscriber
+//! cargo add apalis@1 apalis-redis@1 axum@0.8 futures-util redis@1 serde_json tracing-subscriber
 //! cargo add serde tokio uuid --features serde/derive,tokio/full,uuid/v4
 //!
 //! export LOCK_URL='redis://127.0.0.1:6379?app=shop&env=dev' QUEUE_URL=redis://127.0.0.1:6379
 //! export ADDRESS=127.0.0.1:3000                      # only for the web server
 //! ```
 //!
-//! At SIGTERM, the worker has 10 s to stop, and then the locks have 15 s, or 20 s beside the
-//! server. So let your supervisor wait 40 s. The comments describe apalis and apalis-redis 1.0.0.
+//! At SIGTERM, the worker has 12 s to stop, and then the locks have 15 s, or 20 s beside the
+//! server. So let your supervisor wait 40 s. The comments describe apalis-redis 1.7.
 
 use std::panic::AssertUnwindSafe;
 use std::time::Duration;
@@ -88,7 +88,7 @@ async fn keep_working(locks: &LockManager, redis: &Client) -> Result<(), Failure
 /// Runs one worker until it fails, or has stopped after the signal.
 ///
 /// After a crash, a failure or the limit below, the queue redelivers the worker's tasks, even some
-/// that have finished. A clean stop can also leave a fetched task to wait for that redelivery.
+/// that have finished.
 async fn work(
     locks: &LockManager,
     redis: &Client,
@@ -100,8 +100,9 @@ async fn work(
         queue = connect_queue(redis) => queue?,
     };
     // Each worker needs a new name, because apalis only redelivers the tasks of a silent name.
-    let worker = WorkerBuilder::new(uuid::Uuid::new_v4().to_string())
-        .backend(queue.poll_with_interval(Duration::from_secs(1)))
+    let name = uuid::Uuid::new_v4().to_string();
+    let worker = WorkerBuilder::new(name.as_str())
+        .backend(queue.clone().poll_with_interval(Duration::from_secs(1)))
         // With `batch_size(1)`, apalis can hang in its stop if more than four tasks are running.
         // So add workers instead of raising this number.
         .concurrency(4)
@@ -109,10 +110,23 @@ async fn work(
         .build(run_task);
     // A task that waits for the end of an outage would otherwise hold up the stop.
     let limit = signal.clone().then(|()| sleep(Duration::from_secs(10)));
-    tokio::select! {
-        outcome = worker.run_until(signal.map(std::io::Result::Ok)) => Ok(outcome?),
+    let outcome = tokio::select! {
+        outcome = worker.run_until(signal.map(std::io::Result::Ok)) => outcome.map_err(Into::into),
         () = limit => Err("the worker didn't stop in time, so its tasks stay in the queue".into()),
-    }
+    };
+    let listed = list_as_silent(queue, &name).await;
+    outcome.and(listed.inspect_err(|error| {
+        eprintln!("a task may be stuck ({error}), so run `ZADD orders:workers NX 0 {name}`");
+    }))
+}
+
+/// At a clean stop, apalis drops a fetch that is under way, and removes the worker's name from its
+/// list. Nobody would then redeliver the fetched task, so this puts the name back.
+async fn list_as_silent(mut queue: RedisStorage<Value>, name: &str) -> Result<(), Failure> {
+    let mut command = redis::cmd("ZADD");
+    command.arg((queue.get_config().workers_set(), "NX", 0, name));
+    let reply = command.exec_async(queue.get_connection());
+    Ok(timeout(Duration::from_secs(2), reply).await??)
 }
 
 /// Producers can push to this queue through a `RedisStorage<Message>`.

@@ -193,6 +193,25 @@ async fn sigterm_fails_and_repeats_no_task() {
 }
 
 #[tokio::test]
+async fn a_task_that_is_being_fetched_at_sigterm_is_redelivered() {
+    let mut deployment = Deployment::create().await;
+    let mut ids = 0..;
+    // With tasks this short, the signal often finds a worker in the middle of a fetch.
+    for _ in 0..10 {
+        for id in ids.by_ref().take(TASKS) {
+            deployment.push(id, id, "0").await;
+        }
+        deployment.start_worker(ALONE);
+        let name = format!("in process {}\n", deployment.workers[0].id().unwrap());
+        deployment.wait_for(&name, 1).await;
+        assert_eq!(deployment.terminate_workers().await, [0]);
+    }
+    deployment.start_worker(ALONE);
+    deployment.assert_outcome(10 * TASKS, 0).await;
+    assert_eq!(deployment.count("applying"), 10 * TASKS);
+}
+
+#[tokio::test]
 async fn the_tasks_of_a_killed_worker_go_to_the_other() {
     let mut deployment = Deployment::start_backlog().await;
     deployment.workers.remove(0).kill().await.unwrap();
