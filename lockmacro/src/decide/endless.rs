@@ -54,7 +54,6 @@ mod tests {
             ("Result<Option<!>, E>", true),
             ("Option<io::Result<!>>", true),
             ("()", false),
-            ("Infallible<u8>", false),
             ("JoinHandle<!>", false),
             ("Result<JoinHandle<!>, E>", false),
             ("Result<Vec<Result<!, E>>, E>", false),
@@ -65,6 +64,12 @@ mod tests {
         ] {
             assert_eq!(is_endless(&parse(output), false), expected, "{output}");
         }
+    }
+
+    #[test]
+    fn a_generic_type_named_infallible_is_not_the_never_type() {
+        assert!(is_never(&parse("Infallible")));
+        assert!(!is_never(&parse("Infallible<u8>")));
     }
 
     #[test]
