@@ -103,9 +103,9 @@ async fn work(
     let name = uuid::Uuid::new_v4().to_string();
     let worker = WorkerBuilder::new(name.as_str())
         .backend(queue.clone().poll_with_interval(Duration::from_secs(1)))
-        // With `batch_size(1)`, apalis can hang in its stop if more than four tasks are running.
+        // With `batch_size(1)`, apalis can hang in its stop if more than three tasks are running.
         // So add workers instead of raising this number.
-        .concurrency(4)
+        .concurrency(3)
         .data(locks.clone())
         .build(run_task);
     // A task that waits for the end of an outage would otherwise hold up the stop.
@@ -115,18 +115,21 @@ async fn work(
         () = limit => Err("the worker didn't stop in time, so its tasks stay in the queue".into()),
     };
     let listed = list_as_silent(queue, &name).await;
-    outcome.and(listed.inspect_err(|error| {
-        eprintln!("a task may be stuck ({error}), so run `ZADD orders:workers NX 0 {name}`");
-    }))
+    outcome.and(listed)
 }
 
 /// At a clean stop, apalis drops a fetch that is under way, and removes the worker's name from its
 /// list. Nobody would then redeliver the fetched task, so this puts the name back.
 async fn list_as_silent(mut queue: RedisStorage<Value>, name: &str) -> Result<(), Failure> {
+    let workers = queue.get_config().workers_set();
     let mut command = redis::cmd("ZADD");
-    command.arg((queue.get_config().workers_set(), "NX", 0, name));
+    command.arg((&workers, "NX", 0, name));
     let reply = command.exec_async(queue.get_connection());
-    Ok(timeout(Duration::from_secs(2), reply).await??)
+    let Ok(Ok(())) = timeout(Duration::from_secs(2), reply).await else {
+        eprintln!("a task may be stuck, so run `ZADD {workers} NX 0 {name}` on the queue's Redis");
+        return Err("the queue didn't confirm the worker's stop".into());
+    };
+    Ok(())
 }
 
 /// Producers can push to this queue through a `RedisStorage<Message>`.

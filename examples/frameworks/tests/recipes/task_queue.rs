@@ -284,15 +284,15 @@ async fn a_busy_inner_lock_uses_up_an_attempt_and_blocks_no_other_task() {
     let locks = deployment.connect_locks();
     let _ledger = locks.lock("ledger").acquire().await.unwrap();
     // These fill the worker.
-    for id in 0..4 {
+    for id in 0..3 {
         deployment.push(id, id, "book").await;
     }
-    deployment.push(4, 4, "1").await;
+    deployment.push(3, 3, "1").await;
     deployment.start_worker(ALONE);
-    deployment.wait_for("applying", 5).await;
-    deployment.assert_outcome(1, 4).await;
-    assert_eq!(deployment.count("applying"), 5);
-    assert_eq!(deployment.count(" failed: "), 4);
+    deployment.wait_for("applying", 4).await;
+    deployment.assert_outcome(1, 3).await;
+    assert_eq!(deployment.count("applying"), 4);
+    assert_eq!(deployment.count(" failed: "), 3);
 }
 
 #[tokio::test]
