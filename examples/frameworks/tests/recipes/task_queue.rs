@@ -22,6 +22,8 @@ const BESIDE_A_SERVER: Option<&str> = Some("127.0.0.1:0");
 /// apalis-redis gives up after this number.
 const ATTEMPTS: usize = 25;
 const TASKS: usize = 100;
+/// How many tasks both workers together run at a time.
+const RUNNING: usize = 6;
 
 struct Deployment {
     workers: Vec<Child>,
@@ -234,13 +236,13 @@ async fn a_long_outage_of_the_locks_uses_up_no_attempt() {
 async fn sigterm_during_an_outage_ends_the_workers_and_leaves_their_tasks_queued() {
     let mut deployment = Deployment::start_backlog().await;
     deployment.lock_redis.kill().await.unwrap();
-    deployment.wait_for(" waits: ", 8).await;
+    deployment.wait_for(" waits: ", RUNNING).await;
     assert_eq!(deployment.terminate_workers().await, [1, 1]);
     assert_eq!(deployment.count("didn't stop in time"), 2);
     // The new workers start without their locks.
     let failures = deployment.count(" waits: ");
     deployment.start_workers();
-    deployment.wait_for(" waits: ", failures + 8).await;
+    deployment.wait_for(" waits: ", failures + RUNNING).await;
     deployment.lock_redis = deployment.folder.start_redis("locks").await;
     deployment.assert_outcome(TASKS, 0).await;
 }
