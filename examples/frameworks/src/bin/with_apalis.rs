@@ -119,17 +119,20 @@ async fn work(
 }
 
 /// At a clean stop, apalis drops a fetch that is under way, and removes the worker's name from its
-/// list. Nobody would then redeliver the fetched task, so this puts the name back.
+/// list. Nobody would then redeliver the fetched task, so this puts the name back. If the process
+/// is killed between those two steps, run this command with the name in `orders:inflight:NAME`.
 async fn list_as_silent(mut queue: RedisStorage<Value>, name: &str) -> Result<(), Failure> {
     let workers = queue.get_config().workers_set();
     let mut command = redis::cmd("ZADD");
     command.arg((&workers, "NX", 0, name));
     let reply = command.exec_async(queue.get_connection());
-    let Ok(Ok(())) = timeout(Duration::from_secs(2), reply).await else {
-        eprintln!("a task may be stuck, so run `ZADD {workers} NX 0 {name}` on the queue's Redis");
-        return Err("the queue didn't confirm the worker's stop".into());
+    let error: Failure = match timeout(Duration::from_secs(2), reply).await {
+        Ok(Ok(())) => return Ok(()),
+        Ok(Err(error)) => error.into(),
+        Err(elapsed) => elapsed.into(),
     };
-    Ok(())
+    eprintln!("a task may be stuck ({error}), so run `ZADD {workers} NX 0 {name}` on the queue");
+    Err(error)
 }
 
 /// Producers can push to this queue through a `RedisStorage<Message>`.

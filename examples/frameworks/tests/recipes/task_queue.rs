@@ -349,6 +349,10 @@ async fn a_worker_that_ends_at_once_restarts_after_pauses_and_stops_at_sigterm()
     deployment.start_worker(BESIDE_A_SERVER);
     deployment.assert_server_outlives(4).await;
     assert!(start.elapsed() >= Duration::from_secs(3));
+    // Its name can't be put back either, and the warning gives the cause.
+    let log = deployment.folder.log();
+    let warning = log.lines().find(|line| line.contains("may be stuck"));
+    assert!(warning.unwrap().contains("WRONGTYPE"), "{warning:?}");
     // The exit code depends on whether the signal finds a worker or a pause.
     deployment.terminate_workers().await;
     assert_eq!(deployment.count("didn't stop in time"), 0);
