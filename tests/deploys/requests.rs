@@ -129,12 +129,33 @@ async fn late_arrivals_neither_prolong_the_drain_nor_are_cut_off(fleet: Fleet) {
     assert_clean_exit(&fleet, instance).await;
 }
 
-async fn within_commits_if_its_connection_comes_during_the_drain(fleet: Fleet) {
-    assert_eq!(free_the_pool_after(fleet, "signal").await, (Some(200), 1));
+async fn within_commits_if_its_connection_comes_during_the_drain(mut fleet: Fleet) {
+    let outcome = free_the_pool_after(&mut fleet, "signal").await;
+    assert_eq!(outcome, (Some(200), 1));
 }
 
-async fn within_is_refused_if_its_connection_comes_after_the_drain(fleet: Fleet) {
-    assert_eq!(free_the_pool_after(fleet, "shutdown").await, (Some(503), 0));
+async fn within_is_refused_if_its_connection_comes_after_the_drain(mut fleet: Fleet) {
+    let outcome = free_the_pool_after(&mut fleet, "shutdown").await;
+    assert_eq!(outcome, (Some(503), 0));
+}
+
+/// actix-web's workers take turns, so the first request opens the pool's only connection on a
+/// worker that is idle at the signal. That connection breaks when its worker exits.
+async fn a_started_handler_keeps_a_connection_that_an_idle_worker_opened(mut fleet: Fleet) {
+    fleet.database_url = create_ledger().await;
+    fleet.set("pause");
+    let mut instance = fleet.start().await;
+    assert_eq!(status(instance.send("occupy").await).await, Some(200));
+    let call = instance.send("book").await;
+    fleet.wait_for(1, "booked").await;
+    fleet.signal(&mut instance).await;
+    fleet.wait_for(1, "shutdown").await;
+    // A worker that stops too early gets time to exit.
+    timing::pass(fleet.second * 3).await;
+    fleet.clear("pause");
+    assert_eq!(status(call).await, Some(200));
+    assert_clean_exit(&fleet, instance).await;
+    assert_eq!(count_bookings(&fleet).await, 1);
 }
 
 async fn a_backend_that_is_down_delays_the_exit_by_the_budget_at_most(mut fleet: Fleet) {
@@ -179,6 +200,7 @@ on_both_frameworks! {
     late_arrivals_neither_prolong_the_drain_nor_are_cut_off: SLOW,
     within_commits_if_its_connection_comes_during_the_drain: SLOW,
     within_is_refused_if_its_connection_comes_after_the_drain: FAST,
+    a_started_handler_keeps_a_connection_that_an_idle_worker_opened: FAST,
     a_backend_that_is_down_delays_the_exit_by_the_budget_at_most: FAST,
 }
 
@@ -230,9 +252,12 @@ async fn signal_during(
 }
 
 /// Returns the status of a request that waits for the pool at the signal, and the committed rows.
-async fn free_the_pool_after(mut fleet: Fleet, event: &str) -> (Option<u16>, i64) {
+async fn free_the_pool_after(fleet: &mut Fleet, event: &str) -> (Option<u16>, i64) {
     fleet.database_url = create_ledger().await;
     fleet.set("occupy");
+    // The occupier keeps its worker alive. `serve` doesn't wait for a request without a lock, so
+    // that worker could exit and break the connection before the other request has reached `within`.
+    fleet.set("linger");
     let mut instance = fleet.start().await;
     let occupier = instance.send("occupy").await;
     fleet.wait_for(1, "occupy").await;
@@ -242,12 +267,17 @@ async fn free_the_pool_after(mut fleet: Fleet, event: &str) -> (Option<u16>, i64
     fleet.wait_for(1, event).await;
     timing::pass(timing::moment()).await;
     fleet.clear("occupy");
+    let booking = status(call).await;
+    fleet.clear("linger");
     assert_eq!(status(occupier).await, Some(200));
-    let status = status(call).await;
-    assert_clean_exit(&fleet, instance).await;
+    assert_clean_exit(fleet, instance).await;
+    (booking, count_bookings(fleet).await)
+}
+
+async fn count_bookings(fleet: &Fleet) -> i64 {
     let mut db = tests_postgres::connect(&fleet.database_url).await;
     let rows = sqlx::query_scalar("SELECT count(*) FROM bookings").fetch_one(&mut db);
-    (status, rows.await.unwrap())
+    rows.await.unwrap()
 }
 
 fn assert_served_or_refused(fleet: &Fleet, mut statuses: Vec<u16>) {

@@ -80,13 +80,17 @@ async fn handle(locks: LockManager, body: String) -> Result<&'static str, LockEr
             change_balance(to, 10, length, wait).await?;
         }
         ["occupy"] => {
-            let _connection = POOL.acquire().await.unwrap();
+            let connection = POOL.acquire().await.unwrap();
             record("occupy");
             wait_while_set("occupy").await;
+            drop(connection);
+            wait_while_set("linger").await;
         }
         ["book"] => {
             let mut tx = POOL.begin().await.unwrap();
             book(&mut tx).await?;
+            record("booked");
+            wait_while_set("pause").await;
             tx.commit().await.unwrap();
             locks.lock("receipt").run(async {}).await?;
         }
