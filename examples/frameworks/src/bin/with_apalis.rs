@@ -11,17 +11,18 @@
 //! export ADDRESS=127.0.0.1:3000                      # only for the web server
 //! ```
 //!
-//! At SIGTERM, the worker has 12 s to stop, and then the locks have 15 s, or 20 s beside the
+//! At SIGTERM, the worker has 10 s to stop, and then the locks have 15 s, or 20 s beside the
 //! server. So let your supervisor wait 40 s. The comments describe apalis-redis 1.7.
 
 use std::panic::AssertUnwindSafe;
 use std::time::Duration;
 
 use apalis::prelude::*;
-use apalis_redis::{Client, Config, RedisStorage};
+use apalis_redis::{Client, Config, ConnectionLike, ConnectionManager, RedisStorage};
 use futures_util::FutureExt;
 use lockruntime::web::{RunToEnd, shutdown_signal};
 use lockruntime::{LockError, LockManager, distributed_lock};
+use redis::{Arg::Simple, Cmd, Pipeline, RedisFuture};
 use serde_json::Value;
 use tokio::time::{sleep, timeout};
 
@@ -100,9 +101,8 @@ async fn work(
         queue = connect_queue(redis) => queue?,
     };
     // Each worker needs a new name, because apalis only redelivers the tasks of a silent name.
-    let name = uuid::Uuid::new_v4().to_string();
-    let worker = WorkerBuilder::new(name.as_str())
-        .backend(queue.clone().poll_with_interval(Duration::from_secs(1)))
+    let worker = WorkerBuilder::new(uuid::Uuid::new_v4().to_string())
+        .backend(queue.poll_with_interval(Duration::from_secs(1)))
         // With `batch_size(1)`, apalis can hang in its stop if more than three tasks are running.
         // So add workers instead of raising this number.
         .concurrency(3)
@@ -110,33 +110,14 @@ async fn work(
         .build(run_task);
     // A task that waits for the end of an outage would otherwise hold up the stop.
     let limit = signal.clone().then(|()| sleep(Duration::from_secs(10)));
-    let outcome = tokio::select! {
-        outcome = worker.run_until(signal.map(std::io::Result::Ok)) => outcome.map_err(Into::into),
+    tokio::select! {
+        outcome = worker.run_until(signal.map(std::io::Result::Ok)) => Ok(outcome?),
         () = limit => Err("the worker didn't stop in time, so its tasks stay in the queue".into()),
-    };
-    let listed = list_as_silent(queue, &name).await;
-    outcome.and(listed)
-}
-
-/// At a clean stop, apalis drops a fetch that is under way, and removes the worker's name from its
-/// list. Nobody would then redeliver the fetched task, so this puts the name back. If the process
-/// is killed between those two steps, run this command with the name in `orders:inflight:NAME`.
-async fn list_as_silent(mut queue: RedisStorage<Value>, name: &str) -> Result<(), Failure> {
-    let workers = queue.get_config().workers_set();
-    let mut command = redis::cmd("ZADD");
-    command.arg((&workers, "NX", 0, name));
-    let reply = command.exec_async(queue.get_connection());
-    let error: Failure = match timeout(Duration::from_secs(2), reply).await {
-        Ok(Ok(())) => return Ok(()),
-        Ok(Err(error)) => error.into(),
-        Err(elapsed) => elapsed.into(),
-    };
-    eprintln!("a task may be stuck ({error}), so run `ZADD {workers} NX 0 {name}` on the queue");
-    Err(error)
+    }
 }
 
 /// Producers can push to this queue through a `RedisStorage<Message>`.
-async fn connect_queue(redis: &Client) -> Result<RedisStorage<Value>, Failure> {
+async fn connect_queue(redis: &Client) -> Result<RedisStorage<Value, StaysListed>, Failure> {
     let config = Config::default()
         .queue("orders")
         // A worker sends no heartbeats while it has prefetched tasks, so during an outage of the
@@ -147,7 +128,39 @@ async fn connect_queue(redis: &Client) -> Result<RedisStorage<Value>, Failure> {
         // A silent worker's tasks are redelivered after 30 s, instead of the default five minutes.
         // Keep that time above the 10 s of a stop, during which a worker sends no heartbeats.
         .missed_heartbeats(10);
-    Ok(RedisStorage::new(redis.get_connection_manager().await?).with_config(config))
+    let connection = StaysListed(redis.get_connection_manager().await?);
+    Ok(RedisStorage::new(connection).with_config(config))
+}
+
+/// At a clean stop, apalis drops a fetch that is under way, and removes the worker from its list
+/// with `ZREM`. Nobody would then redeliver the fetched task. So this connection lists the worker
+/// as silent instead, and another worker removes it after requeuing its tasks.
+#[derive(Clone)]
+struct StaysListed(ConnectionManager);
+
+impl ConnectionLike for StaysListed {
+    fn req_packed_command<'a>(&'a mut self, command: &'a Cmd) -> RedisFuture<'a, redis::Value> {
+        match command.args_iter().collect::<Vec<_>>()[..] {
+            [Simple(b"ZREM"), Simple(list), Simple(worker)] if list.ends_with(b":workers") => {
+                let silent = Cmd::zadd(list, worker, 0);
+                async move { self.0.req_packed_command(&silent).await }.boxed()
+            }
+            _ => self.0.req_packed_command(command),
+        }
+    }
+
+    fn req_packed_commands<'a>(
+        &'a mut self,
+        commands: &'a Pipeline,
+        offset: usize,
+        count: usize,
+    ) -> RedisFuture<'a, Vec<redis::Value>> {
+        self.0.req_packed_commands(commands, offset, count)
+    }
+
+    fn get_db(&self) -> i64 {
+        self.0.get_db()
+    }
 }
 
 /// Each error that this returns uses up one of the task's attempts, of which apalis-redis has 25.

@@ -213,6 +213,31 @@ async fn a_task_that_is_being_fetched_at_sigterm_is_redelivered() {
     assert_eq!(deployment.count("applying"), 10 * TASKS);
 }
 
+/// If the worker were unlisted for a moment, a kill or an outage could strand its fetched task.
+#[tokio::test]
+async fn a_stopping_worker_is_never_unlisted_and_the_next_one_removes_it() {
+    let mut deployment = Deployment::create().await;
+    let workers = deployment.queue.get_config().workers_set();
+    deployment.start_worker(ALONE);
+    until("the worker is listed", async || {
+        deployment.ask_queue(redis::Cmd::exists(&workers)).await
+    })
+    .await;
+    assert_eq!(deployment.terminate_workers().await, [0]);
+    // Without tasks, apalis has no other reason for this command.
+    let statistics = redis::cmd("INFO").arg("commandstats").take();
+    let statistics: String = deployment.ask_queue(statistics).await;
+    assert!(!statistics.contains("cmdstat_zrem:"), "{statistics}");
+    let silent = redis::Cmd::zcount(&workers, 0, 0);
+    assert_eq!(deployment.ask_queue::<usize>(silent.clone()).await, 1);
+
+    deployment.start_worker(ALONE);
+    until("the silent worker is removed", async || {
+        deployment.ask_queue::<usize>(silent.clone()).await == 0
+    })
+    .await;
+}
+
 #[tokio::test]
 async fn the_tasks_of_a_killed_worker_go_to_the_other() {
     let mut deployment = Deployment::start_backlog().await;
@@ -349,10 +374,6 @@ async fn a_worker_that_ends_at_once_restarts_after_pauses_and_stops_at_sigterm()
     deployment.start_worker(BESIDE_A_SERVER);
     deployment.assert_server_outlives(4).await;
     assert!(start.elapsed() >= Duration::from_secs(3));
-    // Its name can't be put back either, and the warning gives the cause.
-    let log = deployment.folder.log();
-    let warning = log.lines().find(|line| line.contains("may be stuck"));
-    assert!(warning.unwrap().contains("WRONGTYPE"), "{warning:?}");
     // The exit code depends on whether the signal finds a worker or a pause.
     deployment.terminate_workers().await;
     assert_eq!(deployment.count("didn't stop in time"), 0);
