@@ -255,8 +255,8 @@ async fn signal_during(
 async fn free_the_pool_after(fleet: &mut Fleet, event: &str) -> (Option<u16>, i64) {
     fleet.database_url = create_ledger().await;
     fleet.set("occupy");
-    // The occupier keeps its worker alive. `serve` doesn't wait for a request without a lock, so
-    // that worker could exit and break the connection before the other request has reached `within`.
+    // The occupier keeps its worker alive. No handler has started, so actix-web stops after the
+    // drain, and that worker's exit could break the connection before it has reached `within`.
     fleet.set("linger");
     let mut instance = fleet.start().await;
     let occupier = instance.send("occupy").await;

@@ -19,6 +19,7 @@ pub(crate) async fn run(routes: fn(&mut ServiceConfig, &LockManager)) -> Outcome
             .wrap(layer.clone())
     };
     let server = actix_web::HttpServer::new(app)
+        .workers(2) // A test needs a second worker, also on a machine with one core.
         .h1_allow_half_closed(false) // a waiting request ends when its client disconnects
         .bind(std::env::var("ADDRESS").unwrap_or("127.0.0.1:3000".into()))?;
     crate::background::spawn_recipe(&locks);
