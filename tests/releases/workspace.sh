@@ -1,7 +1,7 @@
 # Shared by the scripts in this folder, which source it in the repository's root.
 
 # The last release.
-release=8e57ebcc
+release=9a29c221
 root=$PWD
 export CARGO_TARGET_DIR=${CARGO_TARGET_DIR:-$root/target}
 mkdir -p "$CARGO_TARGET_DIR/releases"
@@ -55,7 +55,7 @@ example = [{ name = "released_peer", path = "../../tests/releases/peer/main.rs" 
 features = { $(grep '^postgres = ' tests/releases/Cargo.toml)${unreleased:+, $(grep '^unreleased = ' tests/releases/Cargo.toml)} }
 lints.rust.unexpected_cfgs = "allow"
 $(dependencies tests/releases | grep -v '^lockruntime')
-lockruntime = { path = "$workspace-crates/lockruntime", features = ["actix", "axum"] }
+lockruntime = { path = "$workspace-crates/lockruntime", features = ["actix", "axum", "cli"] }
 END
 
   # The sweep measures the release's library, and takes its servers and links from today's kit.

@@ -9,7 +9,6 @@ mod lasting;
 mod locks;
 mod marks;
 mod once;
-#[cfg(feature = "unreleased")]
 mod restoring;
 mod transaction;
 mod within;
@@ -42,9 +41,7 @@ async fn main() {
                 http::post(&manager, framework, path, key, content).await
             }
             ["invoice", user, id, cents] => invoices::pay(&manager, user, id, cents).await,
-            #[cfg(feature = "unreleased")]
             ["record", id, option] => restoring::record(id, option),
-            #[cfg(feature = "unreleased")]
             ["resolve", id] => restoring::resolve(id),
             ["begin", api, id] => attempts.begin(api, id).await,
             ["drop", id] => attempts.interrupt(id).await,
