@@ -59,7 +59,7 @@
 //! 12. **No call overtakes a result.** Until that confirmation, the manager's other calls with `once` for the key get the result from this
 //!     acquisition, even if the storage gives them the lock: `Table::own_result` in `watchdog/table.rs`.
 //!     Two connections have no common order, so a direct request looks there before it is sent and
-//!     after its grant, and is only granted a new key: `backend/redis/direct_once.rs`.
+//!     after its grant, and is only granted a new key: `backend/redis/direct/once.rs`.
 //! 13. **The whole lease comes first.** A function only starts, and a guard is only returned, after
 //!     the backend has confirmed the whole lease. The short reservation of a handoff to another
 //!     process, and a quorum's short votes, never carry a function. If the confirmation is older than

@@ -2,11 +2,9 @@
 
 mod arguments;
 mod batches;
-mod caller_connection;
 mod connect;
-mod direct_once;
+mod direct;
 mod durability;
-mod export;
 #[cfg(fuzzing)]
 pub(crate) mod fuzzing;
 mod info;
@@ -16,25 +14,19 @@ mod label;
 mod node;
 mod once;
 mod operating;
-mod proof;
 #[cfg(feature = "quorum")]
 pub mod quorum;
 mod recent;
 mod record;
 mod renewal;
 mod repeating;
-mod replace;
-mod replicas;
 mod reply;
 mod rights;
-mod scan;
 mod script;
 mod script_texts;
 mod server_error;
-mod server_info;
 mod servers;
 mod text;
-mod trial;
 pub(crate) mod url;
 
 use std::fmt;
@@ -59,12 +51,12 @@ use crate::health::Health;
 use crate::options::Sharing;
 use crate::os::clock::{self, Moment, millis_up};
 use connect::{Connection, Route, Topology};
+use durability::proof::RedisProof;
+use durability::replicas::{self, Replicas};
 #[cfg(feature = "quorum")]
 pub(crate) use node::{CopyReply, Node, NodeReply, Removal, RemoveLock, RemovePlace};
-use proof::RedisProof;
 use recent::{Recent, RecentRelease};
 use renewal::Renewal;
-use replicas::Replicas;
 use script::{Pair, Script, Scripts};
 
 /// How long a request waits for a connection. A first call gives up after a second, and the reason has to be known before.
@@ -530,7 +522,7 @@ impl Backend for RedisBackend {
         let shared = Arc::clone(&self.shared);
         let record = record.to_owned();
         Box::pin(async move {
-            shared.topology.await_durability(&record).await?;
+            shared.await_durability(&record).await?;
             let proof = RedisProof(Arc::downgrade(&shared));
             Ok(DurabilityProof(Arc::new(proof)))
         })

@@ -6,13 +6,12 @@ use std::time::Duration;
 use redis::{Cmd, RedisWrite, Value};
 
 use super::connect::{Connection, Route};
+use super::operating::{self, trial};
 use super::record;
 use super::script::{Script, Scripts};
 use super::script_texts as texts;
 use super::text::Text;
-use super::{
-    CORRECTIONS, RedisBackend, arguments, clock_jumps, keys, no_reply, operating, reply, trial,
-};
+use super::{CORRECTIONS, RedisBackend, arguments, clock_jumps, keys, no_reply, reply};
 use crate::backend::patience::MinWait;
 use crate::backend::{AcquireRequest, Backend, BackendError, Renewed};
 use crate::os::clock::{self, Moment, millis_up};

@@ -7,7 +7,8 @@ use std::time::Duration;
 
 use redis::{Cmd, ErrorKind, RedisError, ServerErrorKind, Value};
 
-use super::connect::{Connection, GroupScript};
+use super::connect::Connection;
+use super::direct::group::GroupScript;
 use super::script_texts as texts;
 
 /// One script and its hash.

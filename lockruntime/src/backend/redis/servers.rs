@@ -12,7 +12,7 @@ use super::connect::Cluster;
 #[cfg(feature = "sentinel")]
 use super::connect::Sentinels;
 use super::connect::{Endpoint, Source, Topology};
-use super::replicas::Replicas;
+use super::durability::replicas::Replicas;
 use crate::backend::patience::MinWait;
 use crate::error::ConfigError;
 use crate::net::credentials::{CredentialsSource, Supplier};

@@ -447,7 +447,7 @@ impl World {
         }
     }
 
-    /// Rules 1 and 2 of `backend/redis/direct_once.rs`.
+    /// Rules 1 and 2 of `backend/redis/direct/once.rs`.
     fn leaves_untouched(&self, acquisition: &Acquisition, request: Request) -> bool {
         if acquisition.spec.once.is_none() {
             return false;

@@ -12,15 +12,15 @@ use redis::{Cmd, ErrorKind, RedisError, Value};
 use tokio::sync::Notify;
 
 use super::endpoint::Endpoint;
-use super::group::{Member, Outcome};
 use super::liveness::Liveness;
 use super::server_clock::ServerClock;
 use super::silence::Silence;
 use super::slowdown::{Slowdown, nanos};
 use super::strict_proxy::StrictProxy;
 use super::transport::Transport;
-use super::wait_connection::WaitConnection;
 use crate::backend::patience::{MinWait, SHORT_SILENCE_LIMIT};
+use crate::backend::redis::direct::group::{Member, Outcome};
+use crate::backend::redis::durability::wait_connection::WaitConnection;
 use crate::backend::redis::server_error;
 use crate::error::{BackendError, BackendErrorKind};
 use crate::health::Finding;
@@ -34,22 +34,22 @@ const POLL_INTERVAL: Duration = Duration::from_millis(50);
 pub(super) type Addressed = (Arc<str>, Result<Arc<Connection>, BackendError>);
 
 /// A connection with its subscription. All requests share it, in order.
-pub(in crate::backend::redis) struct Connection {
+pub(crate) struct Connection {
     address: Arc<str>,
-    pub(in crate::backend::redis) opened: Moment,
+    pub(crate) opened: Moment,
     transport: Transport,
     /// A second connection for `WAIT`, which blocks every request behind it.
     wait_connection: Option<WaitConnection>,
     wait_silence: Silence,
     /// Leads to the same server, for a `SideConnection`. `None` on the connection of a runtime.
     pub(super) endpoint: Option<Box<Endpoint>>,
-    pub(in crate::backend::redis) liveness: Arc<Liveness>,
+    pub(crate) liveness: Arc<Liveness>,
     /// Notified when a request is late, so that `upkeep` checks the connection.
     check_requested: Notify,
     /// When the latest check was sent, and when one was last answered, in nanoseconds.
     pub(super) check_sent: AtomicU64,
     pub(super) check_answered: AtomicU64,
-    pub(in crate::backend::redis) clock: ServerClock,
+    pub(crate) clock: ServerClock,
     /// The shortest round trip since the network last became slower, in nanoseconds.
     round_trip: AtomicU64,
     pub(super) slowdown: Slowdown,
@@ -61,17 +61,17 @@ pub(in crate::backend::redis) struct Connection {
     subscribed: Arc<AtomicBool>,
     /// Notified when the server refuses a write, on this connection or a sibling.
     refused: Arc<Notify>,
-    pub(super) proxy: StrictProxy,
-    pub(in crate::backend::redis) min_wait: MinWait,
+    pub(crate) proxy: StrictProxy,
+    pub(crate) min_wait: MinWait,
     /// Whether a new connection may get other credentials.
     pub(super) has_supplier: bool,
     /// Whether scripts may use keys that a request doesn't name. Only known for the connection of a runtime.
-    pub(in crate::backend::redis) takes_few_keys: bool,
+    pub(crate) takes_few_keys: bool,
     /// What was found while connecting.
-    pub(in crate::backend::redis) findings: Vec<Finding>,
+    pub(crate) findings: Vec<Finding>,
     /// For a node of a quorum: the server's `run_id`, and when it started if it may have forgotten locks then, by its clock in milliseconds.
     /// Otherwise empty and 0.
-    pub(in crate::backend::redis) run: (String, u64),
+    pub(crate) run: (String, u64),
 }
 
 impl Connection {
@@ -113,13 +113,13 @@ impl Connection {
     }
 
     /// Whether to send a script's text instead of its hash, because the server may not know it yet. True once per script.
-    pub(in crate::backend::redis) fn needs_script_text(&self, script: u64) -> bool {
+    pub(crate) fn needs_script_text(&self, script: u64) -> bool {
         self.scripts.load(Ordering::Relaxed) & script == 0
             && self.scripts.fetch_or(script, Ordering::Relaxed) & script == 0
     }
 
     /// Wraps another connection to the same server, which one runtime uses alone.
-    pub(super) fn open_sibling(&self, transport: Transport, liveness: Arc<Liveness>) -> Self {
+    pub(crate) fn open_sibling(&self, transport: Transport, liveness: Arc<Liveness>) -> Self {
         let mut sibling = Self::new(
             Arc::clone(&self.address),
             transport,
@@ -136,7 +136,7 @@ impl Connection {
     }
 
     /// Whether the connection is suspect or closed.
-    pub(super) fn is_broken(&self) -> bool {
+    pub(crate) fn is_broken(&self) -> bool {
         self.liveness.is_unusable()
     }
 
@@ -148,7 +148,7 @@ impl Connection {
     /// The error for a reply that doesn't fit its request. Usually a proxy has lost a message, and each request gets the reply to the next
     /// one. So the connection is replaced, and its requests count as unanswered: they may have been executed, and can be repeated.
     #[cold]
-    pub(in crate::backend::redis) fn unreadable_reply(&self) -> BackendError {
+    pub(crate) fn unreadable_reply(&self) -> BackendError {
         self.liveness.out_of_step.store(true, Ordering::Relaxed);
         self.liveness.retire();
         let message = format!(
@@ -160,7 +160,7 @@ impl Connection {
     }
 
     /// Whether so many requests have had no reply for so long that no further one may be sent.
-    pub(in crate::backend::redis) fn has_backlog(&self) -> bool {
+    pub(crate) fn has_backlog(&self) -> bool {
         self.liveness.silence.has_backlog()
     }
 
@@ -182,32 +182,32 @@ impl Connection {
     }
 
     /// Whether commands other than scripts would close the connection. `None` if that couldn't be found out.
-    pub(in crate::backend::redis) async fn has_strict_proxy(&self) -> Option<bool> {
+    pub(crate) async fn has_strict_proxy(&self) -> Option<bool> {
         self.proxy.find().await
     }
 
     /// Like [`has_strict_proxy`](Self::has_strict_proxy), but never relies on an earlier `true`.
-    pub(in crate::backend::redis) async fn confirm_strict_proxy(&self) -> Option<bool> {
+    pub(crate) async fn confirm_strict_proxy(&self) -> Option<bool> {
         self.proxy.confirm().await
     }
 
     /// Ends a runtime's connection on which a request was given up, unless others get replies.
-    pub(in crate::backend::redis) fn timed_out(&self) {
+    pub(crate) fn timed_out(&self) {
         if self.liveness.silence.lasts(SHORT_SILENCE_LIMIT) {
             self.liveness.suspect();
         }
     }
 
-    pub(in crate::backend::redis) fn last_reply(&self) -> Moment {
+    pub(crate) fn last_reply(&self) -> Moment {
         self.liveness.silence.last_reply()
     }
 
     /// `host:port` of the server.
-    pub(in crate::backend::redis) fn address(&self) -> &str {
+    pub(crate) fn address(&self) -> &str {
         &self.address
     }
 
-    pub(in crate::backend::redis) async fn send(&self, command: &Cmd) -> Result<Value, RedisError> {
+    pub(crate) async fn send(&self, command: &Cmd) -> Result<Value, RedisError> {
         let sent = self.is_slow().then(clock::now);
         let reply = match &self.transport {
             Transport::Multiplexed(inner) => inner.clone().send_packed_command(command).await,
@@ -222,13 +222,13 @@ impl Connection {
     }
 
     /// Whether so many callers wait that the next request should [`join`](Self::join) a group.
-    pub(in crate::backend::redis) fn is_crowded(&self) -> bool {
+    pub(crate) fn is_crowded(&self) -> bool {
         self.takes_few_keys
             && matches!(&self.transport, Transport::Plain(inner) if inner.is_crowded())
     }
 
     /// Sends a request in a group. The future doesn't borrow the request.
-    pub(in crate::backend::redis) fn join<'a>(
+    pub(crate) fn join<'a>(
         &'a self,
         member: &Member<'_>,
     ) -> impl Future<Output = Outcome> + use<'a> {
@@ -253,10 +253,7 @@ impl Connection {
 
     /// Sends a command for a key that the cluster is moving to this server.
     #[cfg(feature = "cluster")]
-    pub(in crate::backend::redis) async fn send_asking(
-        &self,
-        command: &Cmd,
-    ) -> Result<Value, RedisError> {
+    pub(crate) async fn send_asking(&self, command: &Cmd) -> Result<Value, RedisError> {
         let Transport::Multiplexed(inner) = &self.transport else {
             return Err((
                 ErrorKind::Client,
@@ -278,7 +275,7 @@ impl Connection {
     ///
     /// Returns the replies, and how many replicas have it. `None` if the server isn't a master, doesn't reply, or if there is no
     /// connection for `WAIT`. If the server itself is slow, its reply is awaited until `reply_by`.
-    pub(in crate::backend::redis) async fn replicated(
+    pub(crate) async fn replicated(
         &self,
         commands: &[Cmd],
         replicas: usize,
@@ -315,12 +312,12 @@ impl Connection {
     }
 
     /// Marks the connection as one to a server that is no longer the master.
-    pub(in crate::backend::redis) fn retire(&self) {
+    pub(crate) fn retire(&self) {
         self.liveness.retire();
     }
 
     /// Whether another server has become the master.
-    pub(in crate::backend::redis) fn is_retired(&self) -> bool {
+    pub(crate) fn is_retired(&self) -> bool {
         self.liveness.is_retired()
     }
 
@@ -361,12 +358,12 @@ impl Connection {
     }
 
     /// Whether handoff messages arrive. If not, waiters depend on heartbeats.
-    pub(in crate::backend::redis) fn is_subscribed(&self) -> bool {
+    pub(crate) fn is_subscribed(&self) -> bool {
         self.subscribed.load(Ordering::Relaxed)
     }
 
     /// Whether the network takes so long that a thread less saves nothing.
-    pub(super) fn is_far(&self) -> bool {
+    pub(crate) fn is_far(&self) -> bool {
         self.round_trip() >= SLOW_ROUND_TRIP * 10
     }
 
@@ -413,7 +410,7 @@ impl Connection {
     }
 
     /// Whether a new connection is in use.
-    pub(in crate::backend::redis) fn was_replaced(&self) -> bool {
+    pub(crate) fn was_replaced(&self) -> bool {
         self.liveness.was_replaced()
     }
 }

@@ -7,7 +7,7 @@ use crate::os::mutex::lock;
 
 /// Each entry has the advice for a denial, and the address of its sentinel.
 #[derive(Default)]
-pub(super) struct Denials(Mutex<BTreeSet<(&'static str, Arc<str>)>>);
+pub(crate) struct Denials(Mutex<BTreeSet<(&'static str, Arc<str>)>>);
 
 impl Denials {
     pub(super) fn note(&self, sentinel: &Arc<str>, advice: &'static str, is_denied: bool) {
@@ -24,7 +24,7 @@ impl Denials {
     }
 
     /// Each advice once.
-    pub(super) fn list(&self) -> Vec<&'static str> {
+    pub(crate) fn list(&self) -> Vec<&'static str> {
         let mut advice: Vec<_> = lock(&self.0).iter().map(|(advice, _)| *advice).collect();
         advice.dedup();
         advice

@@ -21,10 +21,10 @@ use super::failure::Failure;
 use super::framing::Limited;
 use super::liveness::Liveness;
 use super::login::{self, Login, Session};
-use super::plain_connection::{PlainConnection, Socket};
 use super::transport::Transport;
 use crate::backend::BackendErrorKind;
 use crate::backend::patience::MinWait;
+use crate::backend::redis::direct::plain_connection::{PlainConnection, Socket};
 use crate::backend::redis::server_error;
 use crate::health::Finding;
 use crate::net::credentials::Supplier;
@@ -36,7 +36,7 @@ use crate::os::resolver::Resolver;
 /// After this time without a connection, the next attempt begins.
 pub(super) const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long one attempt may take. Over a slow network, connecting takes several round trips.
-pub(super) const LONGEST_ATTEMPT: Duration = Duration::from_secs(10);
+pub(crate) const LONGEST_ATTEMPT: Duration = Duration::from_secs(10);
 /// The time limit for a query to sentinels or a cluster on a fast network, including the connection.
 pub(super) const SHORTEST_ATTEMPT: Duration = Duration::from_millis(500);
 /// How long a late answer to a lookup is used. Sentinels have the longest pause between attempts,
@@ -52,7 +52,7 @@ fn keep_alive() -> TcpKeepalive {
 }
 
 /// The client library's settings without its own timeouts: callers here have theirs.
-pub(super) fn without_timeouts() -> AsyncConnectionConfig {
+pub(crate) fn without_timeouts() -> AsyncConnectionConfig {
     AsyncConnectionConfig::new()
         .set_connection_timeout(None)
         .set_response_timeout(None)
@@ -60,19 +60,19 @@ pub(super) fn without_timeouts() -> AsyncConnectionConfig {
 
 /// One server, and how to connect to it.
 #[derive(Clone)]
-pub(in crate::backend::redis) struct Endpoint {
+pub(crate) struct Endpoint {
     server: ConnectionInfo,
     login: Login,
-    pub(in crate::backend::redis) address: Arc<str>,
+    pub(crate) address: Arc<str>,
     /// Whether the server pushes messages on the connection that carries requests (RESP3).
-    pub(super) pushes: bool,
+    pub(crate) pushes: bool,
     /// Whether to subscribe. Some proxies close the connection then.
-    pub(in crate::backend::redis) subscribes: bool,
+    pub(crate) subscribes: bool,
     /// Whether to open a second connection for `WAIT`.
-    pub(in crate::backend::redis) confirms_replicas: bool,
+    pub(crate) confirms_replicas: bool,
     /// Whether the user has stated the settings of `fsync` for a server that hides them.
-    pub(in crate::backend::redis) is_fsync_stated: bool,
-    pub(in crate::backend::redis) min_wait: MinWait,
+    pub(crate) is_fsync_stated: bool,
+    pub(crate) min_wait: MinWait,
     #[cfg(feature = "tls-no-provider")]
     tls: Option<Tls>,
     /// Shared with the servers that this one announces.
@@ -101,10 +101,7 @@ pub(super) type Reached<T> = (T, Vec<SocketAddr>);
 
 impl Endpoint {
     /// With `supplier`, the password of `server` isn't used.
-    pub(in crate::backend::redis) fn new(
-        server: ConnectionInfo,
-        supplier: Option<Arc<Supplier>>,
-    ) -> Self {
+    pub(crate) fn new(server: ConnectionInfo, supplier: Option<Arc<Supplier>>) -> Self {
         let mut settings = server.redis_settings().clone().set_skip_set_lib_name();
         // without a password, the client library would send no login, and the connection would have the rights of `default`
         if settings.password().is_none() && settings.username().is_some_and(|it| it != "default") {
@@ -129,10 +126,7 @@ impl Endpoint {
 
     /// The same server over TLS.
     #[cfg(feature = "tls-no-provider")]
-    pub(in crate::backend::redis) fn over_tls(
-        mut self,
-        trust: &Trust,
-    ) -> Result<Self, crate::error::ConfigError> {
+    pub(crate) fn over_tls(mut self, trust: &Trust) -> Result<Self, crate::error::ConfigError> {
         if let ConnectionAddr::Tcp(host, _) = self.server.addr() {
             self.tls = Some(trust.server(host)?);
         }
@@ -180,7 +174,7 @@ impl Endpoint {
     }
 
     /// The failure of connections that wait for the lookup of this server's name, if any do.
-    pub(in crate::backend::redis) fn awaits_lookup(&self) -> Option<Failure> {
+    pub(crate) fn awaits_lookup(&self) -> Option<Failure> {
         let (host, _) = self.host_name()?;
         let lookup = self.resolver.find_slow_lookup(Some(host));
         lookup.map(Failure::SlowLookup)
@@ -201,7 +195,7 @@ impl Endpoint {
     }
 
     /// The failure of connections that wait for credentials, if any do.
-    pub(in crate::backend::redis) fn awaits_credentials(&self) -> Option<Failure> {
+    pub(crate) fn awaits_credentials(&self) -> Option<Failure> {
         Some(self.login.supplier.as_ref()?.awaited()?.into())
     }
 
@@ -256,7 +250,7 @@ impl Endpoint {
     }
 
     /// Connects and logs in on a runtime of the application, which may have no timer. Without the client library, if possible.
-    pub(super) async fn connect_directly(
+    pub(crate) async fn connect_directly(
         &self,
         config: AsyncConnectionConfig,
     ) -> Result<(Transport, Session), Failure> {

@@ -16,7 +16,7 @@ const CHECK_PROXY: &str = "that any proxy in front of it can reach it";
 
 /// Why an attempt to connect failed.
 #[derive(Clone)]
-pub(in crate::backend::redis) enum Failure {
+pub(crate) enum Failure {
     /// No reply in time. With `tls` it may be the handshake that got none.
     NoReply {
         tls: bool,
@@ -56,7 +56,7 @@ pub(in crate::backend::redis) enum Failure {
 }
 
 impl Failure {
-    pub(in crate::backend::redis) fn into_error(self, address: &str) -> BackendError {
+    pub(crate) fn into_error(self, address: &str) -> BackendError {
         match self {
             Self::NoReply { tls } => {
                 let (how, what) = if tls {

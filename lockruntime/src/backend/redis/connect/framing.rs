@@ -18,7 +18,7 @@ const DEEPEST: usize = 32;
 
 /// Why a reply is refused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub(in crate::backend::redis) enum BadReply {
+pub(crate) enum BadReply {
     #[error("the reply is larger than 64 MiB")]
     TooLarge,
     #[error("the reply has more than 2,000,000 values")]
@@ -31,7 +31,7 @@ pub(in crate::backend::redis) enum BadReply {
 
 impl BadReply {
     /// The reason in an error of the client library, which keeps only the text.
-    pub(in crate::backend::redis) fn in_text(text: &str) -> Option<Self> {
+    pub(crate) fn in_text(text: &str) -> Option<Self> {
         let all = [
             Self::TooLarge,
             Self::TooMany,
@@ -60,7 +60,7 @@ enum Next {
 
 /// The position in the replies of one connection.
 #[derive(Default)]
-pub(super) struct Framing {
+pub(crate) struct Framing {
     next: Next,
     /// How many values each open array still lacks, the innermost last.
     open: Vec<usize>,
@@ -71,7 +71,7 @@ pub(super) struct Framing {
 
 impl Framing {
     /// Takes the next piece. If a reply ends in it, takes only that part, and returns its length.
-    pub(super) fn advance(&mut self, piece: &[u8]) -> Result<Option<usize>, BadReply> {
+    pub(crate) fn advance(&mut self, piece: &[u8]) -> Result<Option<usize>, BadReply> {
         let mut rest = piece;
         while let Some((&byte, after)) = rest.split_first() {
             match self.next {

@@ -3,10 +3,17 @@
 //! An address that was only learned from other servers can go to another installation, as those of
 //! pods do. Its id normally can't, so the manager remembers the ids that its own servers have named.
 
+#[cfg(feature = "cluster")]
+use std::collections::BTreeSet;
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+#[cfg(feature = "cluster")]
+use redis::Value;
+
+#[cfg(feature = "cluster")]
+use crate::backend::redis::reply;
 use crate::health::Finding;
 use crate::os::clock::{self, Moment};
 use crate::os::mutex::lock;
@@ -17,6 +24,17 @@ const ID_LIFE: Duration = Duration::from_secs(600);
 /// A server that restarts with a new id is a stranger until the others name it, so the warning
 /// waits for this long.
 const WARN_AFTER: Duration = Duration::from_secs(5);
+
+/// The ids of all nodes in a reply to `CLUSTER SLOTS`.
+#[cfg(feature = "cluster")]
+pub(super) fn node_ids(reply: &Value) -> Vec<String> {
+    let ranges = reply::sequence(reply).unwrap_or_default().iter();
+    let nodes = ranges.filter_map(reply::sequence).flatten();
+    let ids = nodes.filter_map(|node| reply::text(reply::sequence(node)?.get(2)?));
+    // A node is listed for each of its ranges.
+    let ids: BTreeSet<_> = ids.filter(|id| !id.is_empty()).collect();
+    ids.into_iter().map(str::to_owned).collect()
+}
 
 /// The ids of one group of sentinels, or of one cluster. See the [module](self).
 pub(super) struct GroupIds {

@@ -26,20 +26,20 @@ const LONGEST_LAG: Duration = Duration::from_secs(1);
 
 /// How one request waits for its reply.
 #[derive(Clone, Copy)]
-pub(in crate::backend::redis) struct Wait {
+pub(crate) struct Wait {
     /// After this time the reply is late.
-    pub(in crate::backend::redis) timeout: Duration,
+    pub(crate) timeout: Duration,
     /// A late reply is still awaited until then.
-    pub(in crate::backend::redis) reply_by: Moment,
+    pub(crate) reply_by: Moment,
     /// Without any reply for this long, the connection is silent.
     silence_limit: Duration,
     /// For how long the request may occupy the connection, for example because it is large.
-    pub(in crate::backend::redis) allowance: Duration,
+    pub(crate) allowance: Duration,
 }
 
 impl Wait {
     /// A wait that ends with its timeout.
-    pub(in crate::backend::redis) fn new(timeout: Duration) -> Self {
+    pub(crate) fn new(timeout: Duration) -> Self {
         Self {
             timeout,
             reply_by: Moment::ZERO,
@@ -52,7 +52,7 @@ impl Wait {
 impl Connection {
     /// Waits for at most `limit` for a command that a proxy may be slow to answer, such as `INFO`.
     /// Each new connection sends one, so it must not cause a reconnect.
-    pub(in crate::backend::redis) fn within<T>(
+    pub(crate) fn within<T>(
         &self,
         limit: Duration,
         call: impl Future<Output = T>,
@@ -68,7 +68,7 @@ impl Connection {
 
     /// Waits for a call, and calls `on_late` from time to time while it is late. Returns `None` if
     /// the reply is given up.
-    pub(in crate::backend::redis) async fn await_reply<T>(
+    pub(crate) async fn await_reply<T>(
         &self,
         wait: Wait,
         call: impl Future<Output = T>,
@@ -88,7 +88,7 @@ impl Connection {
 
     /// Waits for the reply to a renewal that has been reported as failed. That ends when the
     /// connection is replaced, because its server may be a former master then.
-    pub(in crate::backend::redis) async fn await_late_reply<T>(
+    pub(crate) async fn await_late_reply<T>(
         &self,
         limit: Duration,
         call: impl Future<Output = T>,
@@ -166,7 +166,7 @@ impl Connection {
     /// Whether this connection has overtaken another one to the same server, which has been silent
     /// since `since`. Then that one is stuck, because the server works. Ask repeatedly: the first call
     /// only starts a check.
-    pub(in crate::backend::redis) fn overtakes(&self, since: Moment) -> bool {
+    pub(crate) fn overtakes(&self, since: Moment) -> bool {
         let due = since + SHORT_SILENCE_LIMIT.max(self.round_trip() * 2);
         let now = clock::now();
         let sent = Moment::from_nanos(self.check_sent.load(Ordering::Relaxed));

@@ -24,7 +24,7 @@ use super::silence::Silence;
 
 /// The state of one connection, shared with the task that replaces it.
 #[derive(Default)]
-pub(in crate::backend::redis) struct Liveness {
+pub(crate) struct Liveness {
     closed: AtomicBool,
     suspect: AtomicBool,
     retired: AtomicBool,
@@ -37,7 +37,7 @@ pub(in crate::backend::redis) struct Liveness {
 }
 
 impl Liveness {
-    pub(in crate::backend::redis) fn close(&self) {
+    pub(crate) fn close(&self) {
         self.closed.store(true, Ordering::Release);
         self.broken.notify_one();
     }
@@ -56,7 +56,7 @@ impl Liveness {
         self.is_closed() || self.suspect.load(Ordering::Acquire)
     }
 
-    pub(in crate::backend::redis) fn is_closed(&self) -> bool {
+    pub(crate) fn is_closed(&self) -> bool {
         self.closed.load(Ordering::Acquire)
     }
 
@@ -67,12 +67,12 @@ impl Liveness {
     }
 
     /// A new connection is in use. If this one is silent, its calls end, and their callers repeat them.
-    pub(in crate::backend::redis) fn replaced(&self) {
+    pub(crate) fn replaced(&self) {
         self.replaced.store(true, Ordering::Release);
         self.replacement.notify_waiters();
     }
 
-    pub(in crate::backend::redis) fn was_replaced(&self) -> bool {
+    pub(crate) fn was_replaced(&self) -> bool {
         self.replaced.load(Ordering::Acquire)
     }
 
@@ -87,7 +87,7 @@ impl Liveness {
     }
 
     /// Completes when the connection is suspect or closed. Needs no timer.
-    pub(super) async fn unusable(&self) {
+    pub(crate) async fn unusable(&self) {
         while !self.is_unusable() {
             self.broken.notified().await;
         }

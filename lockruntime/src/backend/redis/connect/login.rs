@@ -27,7 +27,7 @@ pub(super) struct Login {
 }
 
 /// The credentials with which one connection has logged in.
-pub(super) struct Session {
+pub(crate) struct Session {
     login: Login,
     used: Option<Arc<Supplied>>,
 }
@@ -109,7 +109,7 @@ impl Login {
 
 impl Session {
     /// Completes when there are other credentials. Needs no timer.
-    pub(super) async fn outdated(&self) {
+    pub(crate) async fn outdated(&self) {
         self.newer().await;
     }
 

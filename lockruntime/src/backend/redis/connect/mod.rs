@@ -8,23 +8,18 @@ mod cluster;
 mod connection;
 #[cfg(feature = "sentinel")]
 mod denials;
-mod endpoint;
+pub(super) mod endpoint;
 mod failure;
 mod framing;
-mod group;
 #[cfg(any(feature = "cluster", feature = "sentinel"))]
 mod group_ids;
 pub(super) mod health_check;
 mod late;
 mod liveness;
 mod login;
-mod plain_connection;
 #[cfg(any(feature = "cluster", feature = "sentinel"))]
 mod queries;
-#[cfg(feature = "sentinel")]
-mod replica_views;
 mod route;
-mod runtime_connections;
 #[cfg(feature = "sentinel")]
 mod sentinel;
 mod server_clock;
@@ -37,21 +32,20 @@ mod supervisor;
 mod topology;
 mod transport;
 mod upkeep;
-mod wait_connection;
 mod watchers;
 
 #[cfg(feature = "cluster")]
-pub(super) use cluster::Cluster;
+pub(super) use cluster::{Cluster, slot_of};
 pub(super) use connection::Connection;
 pub(super) use endpoint::Endpoint;
-pub(super) use framing::BadReply;
-pub(super) use group::{GroupScript, Member, Outcome};
+pub(super) use failure::Failure;
+pub(super) use framing::{BadReply, Framing};
 pub(super) use late::Wait;
 pub(super) use liveness::Liveness;
+pub(super) use login::Session;
 pub(super) use route::Route;
-pub(super) use runtime_connections::{RuntimeConnections, is_same};
 #[cfg(feature = "sentinel")]
 pub(super) use sentinel::Sentinels;
 pub(super) use side_connection::SideConnection;
-pub(super) use supervisor::{Source, Supervisor, Unconfirmed, Written};
+pub(super) use supervisor::{Source, Supervisor};
 pub(super) use topology::Topology;

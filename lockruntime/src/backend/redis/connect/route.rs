@@ -41,15 +41,15 @@ const FAST_RETRIES: u32 = 3;
 const PAUSES: Backoff = Backoff::new(Duration::from_millis(10), Duration::from_millis(160));
 
 /// The route of one call. See the [module](self).
-pub(in crate::backend::redis) struct Route<'a> {
+pub(crate) struct Route<'a> {
     topology: &'a Topology,
-    pub(in crate::backend::redis) record: &'a str,
+    pub(crate) record: &'a str,
     connect: Duration,
-    pub(in crate::backend::redis) limit: Duration,
+    pub(crate) limit: Duration,
     /// A late reply is still awaited until then.
-    pub(in crate::backend::redis) reply_by: Moment,
+    pub(crate) reply_by: Moment,
     /// The size of a large result in the request or its reply.
-    pub(in crate::backend::redis) large_result: u64,
+    pub(crate) large_result: u64,
     until: Option<Moment>,
     retries: u32,
     /// The server that an `ASK` named.
@@ -59,7 +59,7 @@ pub(in crate::backend::redis) struct Route<'a> {
 
 impl<'a> Route<'a> {
     /// Waits for the first connection for at most `connect`. From then on the call may take `limit`.
-    pub(in crate::backend::redis) fn new(
+    pub(crate) fn new(
         topology: &'a Topology,
         record: &'a str,
         connect: Duration,
@@ -80,9 +80,7 @@ impl<'a> Route<'a> {
     }
 
     /// The connection for the next attempt.
-    pub(in crate::backend::redis) async fn connection(
-        &mut self,
-    ) -> Result<Arc<Connection>, BackendError> {
+    pub(crate) async fn connection(&mut self) -> Result<Arc<Connection>, BackendError> {
         let connect = match self.until {
             Some(until) => until.since(clock::now()),
             None => self.connect,
@@ -100,9 +98,7 @@ impl<'a> Route<'a> {
     }
 
     /// Like [`connection`](Self::connection), but can pass the backlog of a quorum's node.
-    pub(in crate::backend::redis) async fn connection_to_renew(
-        &mut self,
-    ) -> Result<Arc<Connection>, BackendError> {
+    pub(crate) async fn connection_to_renew(&mut self) -> Result<Arc<Connection>, BackendError> {
         let supervisor = self.topology.single();
         let Some(connection) = supervisor.and_then(Supervisor::current_for_renewals) else {
             return self.connection().await;
@@ -112,20 +108,20 @@ impl<'a> Route<'a> {
     }
 
     /// Whether the next command needs an `ASKING` before it, because the cluster is moving the key to that server.
-    pub(in crate::backend::redis) fn is_asking(&self) -> bool {
+    pub(crate) fn is_asking(&self) -> bool {
         #[cfg(feature = "cluster")]
         return self.asking.is_some();
         #[cfg(not(feature = "cluster"))]
         false
     }
 
-    pub(in crate::backend::redis) fn time_left(&self) -> Duration {
+    pub(crate) fn time_left(&self) -> Duration {
         self.until
             .map_or(self.limit, |until| until.since(clock::now()))
     }
 
     /// For how long the call has waited, after it was given up.
-    pub(in crate::backend::redis) fn waited(&self) -> Duration {
+    pub(crate) fn waited(&self) -> Duration {
         let late = self
             .until
             .map(|until| self.reply_by.min(clock::now()).since(until));
@@ -133,7 +129,7 @@ impl<'a> Route<'a> {
     }
 
     /// Waits for the reply to one attempt. `None` if it is given up.
-    pub(in crate::backend::redis) fn await_reply<T>(
+    pub(crate) fn await_reply<T>(
         &self,
         connection: &Connection,
         call: impl Future<Output = T>,
@@ -160,11 +156,7 @@ impl<'a> Route<'a> {
     }
 
     /// Converts the error of the last attempt.
-    pub(in crate::backend::redis) fn explain(
-        &self,
-        connection: &Connection,
-        error: RedisError,
-    ) -> BackendError {
+    pub(crate) fn explain(&self, connection: &Connection, error: RedisError) -> BackendError {
         #[cfg(feature = "cluster")]
         if matches!(self.topology, Topology::Cluster(_)) && server_error::is_elsewhere(&error) {
             let redirect = error.redirect_node();
@@ -178,7 +170,7 @@ impl<'a> Route<'a> {
     }
 
     /// Whether to retry after this error. Returns after the pause, if one is needed.
-    pub(in crate::backend::redis) async fn retries_after(
+    pub(crate) async fn retries_after(
         &mut self,
         connection: &Connection,
         error: &RedisError,

@@ -34,11 +34,11 @@ use super::endpoint::Endpoint;
 use super::failure::Failure;
 use super::group_ids::GroupIds;
 use super::queries::Queries;
-use super::replica_views::ReplicaViews;
 use super::subscriber;
 use crate::backend::BackendErrorKind;
 use crate::backend::redis::durability::permissions::{HIDES_REPLICAS, IS_DEAF};
 use crate::backend::redis::durability::promotion::Replica;
+use crate::backend::redis::durability::replica_views::ReplicaViews;
 use crate::backend::redis::reply::{self, field};
 use crate::backend::redis::server_error;
 use crate::net::lock_url::slipped::hide_password;
@@ -57,7 +57,7 @@ const AGREED: u32 = 3;
 const PROMOTION: Duration = Duration::from_secs(2);
 
 /// The sentinels of one master.
-pub(in crate::backend::redis) struct Sentinels {
+pub(crate) struct Sentinels {
     master: String,
     /// Master and sentinels, for logs and errors.
     name: String,
@@ -76,8 +76,8 @@ pub(in crate::backend::redis) struct Sentinels {
     /// An endpoint with the user and settings of the servers.
     server: Endpoint,
     known: watch::Sender<Known>,
-    pub(super) replicas: ReplicaViews,
-    pub(super) denials: Denials,
+    pub(crate) replicas: ReplicaViews,
+    pub(crate) denials: Denials,
     /// An announcement should be checked soon.
     check: Notify,
     queries: Queries,
@@ -194,7 +194,7 @@ fn votes(replies: &[Reply], addresses: usize) -> (Vec<Master>, usize) {
 
 impl Sentinels {
     /// `sentinel` and `server` have the users and settings of the sentinels and of the servers, at any address.
-    pub(in crate::backend::redis) fn new(
+    pub(crate) fn new(
         master: &str,
         sentinels: Vec<Endpoint>,
         [sentinel, server]: [Endpoint; 2],

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicI64, Ordering};
 use crate::os::clock::{self, Moment, millis_up};
 
 #[derive(Default)]
-pub(in crate::backend::redis) struct ServerClock {
+pub(crate) struct ServerClock {
     /// The server's clock minus ours, in milliseconds.
     offset: AtomicI64,
     /// An upper bound of that difference.
@@ -15,25 +15,25 @@ pub(in crate::backend::redis) struct ServerClock {
 
 impl ServerClock {
     /// Takes the estimate of another connection to the same server.
-    pub(in crate::backend::redis) fn set_like(&self, other: &Self) {
+    pub(crate) fn set_like(&self, other: &Self) {
         let offset = other.offset.load(Ordering::Relaxed);
         self.offset.store(offset, Ordering::Relaxed);
     }
 
     /// The server's clock now, in milliseconds, estimated from its latest reply. It is never ahead of the real one, unless a clock
     /// was set.
-    pub(in crate::backend::redis) fn now(&self) -> u64 {
+    pub(crate) fn now(&self) -> u64 {
         with_offset(clock::now(), &self.offset)
     }
 
     /// The last millisecond of the server's clock that is wholly over at `moment`.
     #[cfg(feature = "quorum")]
-    pub(in crate::backend::redis) fn before(&self, moment: Moment) -> u64 {
+    pub(crate) fn before(&self, moment: Moment) -> u64 {
         with_offset(moment, &self.offset).saturating_sub(1)
     }
 
     /// Takes the server's clock from a reply that arrived at `received`.
-    pub(in crate::backend::redis) fn set(&self, server: u64, received: Moment) {
+    pub(crate) fn set(&self, server: u64, received: Moment) {
         self.offset
             .store(offset(server, received), Ordering::Relaxed);
     }
@@ -41,13 +41,13 @@ impl ServerClock {
     /// An upper bound of the server's clock now, in milliseconds. Rounding can make it up to 3 ms too small.
     /// [`now`](Self::now) is the lower bound.
     #[cfg(feature = "quorum")]
-    pub(in crate::backend::redis) fn at_most(&self) -> u64 {
+    pub(crate) fn at_most(&self) -> u64 {
         with_offset(clock::now(), &self.greatest_offset)
     }
 
     /// Takes the upper bound from the reply to a request that was sent at `sent`.
     #[cfg(feature = "quorum")]
-    pub(in crate::backend::redis) fn bound(&self, server: u64, sent: Moment) {
+    pub(crate) fn bound(&self, server: u64, sent: Moment) {
         self.greatest_offset
             .store(offset(server, sent), Ordering::Relaxed);
     }

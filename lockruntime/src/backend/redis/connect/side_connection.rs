@@ -17,7 +17,7 @@ const REPLY_LIMIT: Duration = Duration::from_secs(2);
 
 /// It connects at its first use. A send that fails or is dropped closes it, because a command may
 /// still block it.
-pub(in crate::backend::redis) struct SideConnection {
+pub(crate) struct SideConnection {
     endpoint: Endpoint,
     round_trip: Duration,
     open: Option<MultiplexedConnection>,
@@ -30,7 +30,7 @@ enum Failed {
 }
 
 impl SideConnection {
-    pub(super) fn to(endpoint: &Endpoint, round_trip: Duration) -> Self {
+    pub(crate) fn to(endpoint: &Endpoint, round_trip: Duration) -> Self {
         Self {
             endpoint: endpoint.clone(),
             round_trip,
@@ -39,19 +39,19 @@ impl SideConnection {
     }
 
     /// `connection` must be one of a supervisor.
-    pub(in crate::backend::redis) fn beside(connection: &Connection) -> Self {
+    pub(crate) fn beside(connection: &Connection) -> Self {
         let endpoint = connection.endpoint.as_ref();
         let endpoint = endpoint.expect("a supervisor's connection has its endpoint");
         Self::to(endpoint, connection.round_trip())
     }
 
-    pub(in crate::backend::redis) fn close(&mut self) {
+    pub(crate) fn close(&mut self) {
         self.open = None;
     }
 
     /// Sends commands that may run twice, and that block for at most `blocks_for`. Returns one reply
     /// for each, or `None` if they close a connection that has just worked.
-    pub(in crate::backend::redis) async fn send(
+    pub(crate) async fn send(
         &mut self,
         commands: &Pipeline,
         blocks_for: Duration,
@@ -121,7 +121,7 @@ impl SideConnection {
     }
 
     /// Whether the user has stated the settings of `fsync` for servers that hide them.
-    pub(in crate::backend::redis) fn is_fsync_stated(&self) -> bool {
+    pub(crate) fn is_fsync_stated(&self) -> bool {
         self.endpoint.is_fsync_stated
     }
 }

@@ -13,7 +13,7 @@ use crate::os::clock;
 const LIMIT: Duration = Duration::from_secs(5);
 
 /// What is known about the proxy before one connection's server.
-pub(super) struct StrictProxy {
+pub(crate) struct StrictProxy {
     /// `None` if there is no reason to expect such a proxy.
     suspected: Option<Box<Endpoint>>,
     found: OnceCell<bool>,
@@ -28,7 +28,7 @@ impl StrictProxy {
     }
 
     /// Whether there is such a proxy, if that is known. Needs no timer.
-    pub(super) fn known(&self) -> Option<bool> {
+    pub(crate) fn known(&self) -> Option<bool> {
         self.found.get().copied()
     }
 

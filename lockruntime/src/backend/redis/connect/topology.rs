@@ -1,45 +1,48 @@
 //! The servers behind one URL: a single one, or the masters of a cluster.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 #[cfg(feature = "cluster")]
 use super::cluster::{Cluster, slot_of};
 use super::connection::Addressed;
-use super::supervisor::{Source, Supervisor, Unconfirmed, Written};
+use super::supervisor::{Source, Supervisor};
 use crate::backend::patience::MinWait;
 use crate::backend::{BackendError, Notifier};
 use crate::health::Health;
-use crate::os::clock::Moment;
 
 /// How long a health check waits for a connection.
 const CHECK_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The servers that hold the locks.
-pub(in crate::backend::redis) enum Topology {
+pub(crate) enum Topology {
     /// One server has all keys.
-    Single(Box<Supervisor>),
+    Single(Arc<Supervisor>),
     /// Each master has some.
     #[cfg(feature = "cluster")]
     Cluster(Box<Cluster>),
 }
 
 impl Topology {
-    pub(in crate::backend::redis) fn new(source: Source) -> Self {
-        Self::Single(Box::new(Supervisor::new(source)))
+    pub(crate) fn new(source: Source) -> Self {
+        Self::Single(Arc::new(Supervisor::new(source)))
     }
 
     /// Marks the server as one node of a quorum.
     #[cfg(feature = "quorum")]
-    pub(in crate::backend::redis) fn join_quorum(&mut self) {
+    pub(crate) fn join_quorum(&mut self) {
         match self {
-            Self::Single(supervisor) => supervisor.is_node = true,
+            Self::Single(supervisor) => {
+                let supervisor = Arc::get_mut(supervisor).expect("a new topology isn't shared");
+                supervisor.is_node = true;
+            }
             #[cfg(feature = "cluster")]
             Self::Cluster(_) => {}
         }
     }
 
     /// The addresses, for logs and errors.
-    pub(in crate::backend::redis) fn name(&self) -> &str {
+    pub(crate) fn name(&self) -> &str {
         match self {
             Self::Single(supervisor) => supervisor.name(),
             #[cfg(feature = "cluster")]
@@ -47,7 +50,7 @@ impl Topology {
         }
     }
 
-    pub(in crate::backend::redis) fn min_wait(&self) -> MinWait {
+    pub(crate) fn min_wait(&self) -> MinWait {
         match self {
             Self::Single(supervisor) => supervisor.min_wait(),
             #[cfg(feature = "cluster")]
@@ -56,7 +59,7 @@ impl Topology {
     }
 
     /// See [`Backend::part`](crate::backend::Backend::part). The slots are divided evenly, because a master usually has neighbouring ones.
-    pub(in crate::backend::redis) fn part(&self, record: &str) -> usize {
+    pub(crate) fn part(&self, record: &str) -> usize {
         match self {
             Self::Single(_) => {
                 let _ = record;
@@ -68,7 +71,7 @@ impl Topology {
     }
 
     /// Whether the server at `address` isn't a master of the cluster any more.
-    pub(in crate::backend::redis) fn has_left(&self, address: &str) -> bool {
+    pub(crate) fn has_left(&self, address: &str) -> bool {
         match self {
             Self::Single(_) => {
                 let _ = address;
@@ -80,7 +83,7 @@ impl Topology {
     }
 
     /// The supervisor, if one server has all keys.
-    pub(in crate::backend::redis) fn single(&self) -> Option<&Supervisor> {
+    pub(crate) fn single(&self) -> Option<&Supervisor> {
         match self {
             Self::Single(supervisor) => Some(supervisor),
             #[cfg(feature = "cluster")]
@@ -89,11 +92,7 @@ impl Topology {
     }
 
     /// See [`Supervisor::unused_record`]. `address` is that of a server with keys.
-    pub(in crate::backend::redis) fn unused_record(
-        &self,
-        address: &str,
-        name: &str,
-    ) -> Option<String> {
+    pub(crate) fn unused_record(&self, address: &str, name: &str) -> Option<String> {
         match self {
             Self::Single(supervisor) => {
                 let _ = address;
@@ -104,82 +103,49 @@ impl Topology {
         }
     }
 
-    /// Whether the master of this lock is known to keep its data.
-    pub(in crate::backend::redis) fn is_durable(&self, record: &str) -> bool {
+    /// The supervisor of this lock's master. `None` while a cluster has no master for its slot.
+    pub(crate) fn master_of(&self, record: &str) -> Option<Arc<Supervisor>> {
         match self {
             Self::Single(supervisor) => {
                 let _ = record;
-                supervisor.durability.has_pass()
+                Some(Arc::clone(supervisor))
             }
             #[cfg(feature = "cluster")]
-            Self::Cluster(cluster) => (cluster.supervisor_of(slot_of(record)))
-                .is_some_and(|supervisor| supervisor.durability.has_pass()),
+            Self::Cluster(cluster) => cluster.supervisor_of(slot_of(record)),
         }
     }
 
-    /// Waits for the verdict on the master of this lock, for as long as that takes.
-    pub(in crate::backend::redis) async fn await_durability(
-        &self,
-        record: &str,
-    ) -> Result<(), BackendError> {
-        match self {
-            Self::Single(supervisor) => {
-                let _ = record;
-                supervisor.durability.start();
-                supervisor.durability.await_verdict().await
-            }
-            #[cfg(feature = "cluster")]
-            Self::Cluster(cluster) => cluster.await_durability(slot_of(record)).await,
-        }
-    }
-
-    /// Whether the mark of a call that started at `since` is safe as soon as it is granted.
-    pub(in crate::backend::redis) fn is_safe_at_once(&self, since: Moment) -> bool {
-        (self.single()).is_some_and(|supervisor| supervisor.durability.is_safe_at_once(since))
-    }
-
-    /// Makes one attempt to confirm a mark on its current master.
-    pub(in crate::backend::redis) async fn confirm_mark(
-        &self,
-        mark: &Written,
-    ) -> Result<(), Unconfirmed> {
-        match self {
-            Self::Single(supervisor) => supervisor.confirm_mark(mark).await,
-            #[cfg(feature = "cluster")]
-            Self::Cluster(cluster) => {
-                let supervisor = cluster.supervisor_of(slot_of(&mark.record));
-                let supervisor = supervisor.ok_or(Unconfirmed::OtherMaster)?;
-                supervisor.confirm_mark(mark).await
-            }
-        }
-    }
-
-    /// Makes one attempt to confirm what the master at `address` has, however durable it is.
-    pub(in crate::backend::redis) async fn confirm_at(
-        &self,
-        address: &str,
-        written: &Written,
-    ) -> Result<(), Unconfirmed> {
+    /// The supervisor of the master at `address`.
+    pub(crate) fn master_at(&self, address: &str) -> Result<Arc<Supervisor>, BackendError> {
         match self {
             Self::Single(supervisor) => {
                 let _ = address;
-                supervisor.confirm(written).await
+                Ok(Arc::clone(supervisor))
             }
             #[cfg(feature = "cluster")]
-            Self::Cluster(cluster) => match cluster.supervisor(address) {
-                Ok(supervisor) => supervisor.confirm(written).await,
-                Err(failure) => Err(Unconfirmed::Failed(failure.into_error(address))),
-            },
+            Self::Cluster(cluster) => {
+                let supervisor = cluster.supervisor(address);
+                supervisor.map_err(|failure| failure.into_error(address))
+            }
+        }
+    }
+
+    /// The supervisors of all masters that are known so far.
+    pub(crate) fn masters(&self) -> Vec<Arc<Supervisor>> {
+        match self {
+            Self::Single(supervisor) => vec![Arc::clone(supervisor)],
+            #[cfg(feature = "cluster")]
+            Self::Cluster(cluster) => cluster.supervisors(),
         }
     }
 
     /// Whether the server is one node of a quorum, which has no `once`.
-    pub(in crate::backend::redis) fn is_node(&self) -> bool {
+    pub(crate) fn is_node(&self) -> bool {
         self.single().is_some_and(|supervisor| supervisor.is_node)
     }
 
     /// Keeps the connections open, forever.
-    pub(in crate::backend::redis) async fn run(&self, channel: &str, notifier: &Notifier) {
+    pub(crate) async fn run(&self, channel: &str, notifier: &Notifier) {
         match self {
             Self::Single(supervisor) => supervisor.run(channel, notifier).await,
             #[cfg(feature = "cluster")]
@@ -188,7 +154,7 @@ impl Topology {
     }
 
     /// The connections to all servers that have keys.
-    pub(in crate::backend::redis) async fn connections(
+    pub(crate) async fn connections(
         &self,
         limit: Duration,
     ) -> Result<Vec<Addressed>, BackendError> {
@@ -202,7 +168,7 @@ impl Topology {
         }
     }
 
-    pub(in crate::backend::redis) async fn health(&self) -> Result<Health, BackendError> {
+    pub(crate) async fn health(&self) -> Result<Health, BackendError> {
         match self {
             Self::Single(supervisor) => supervisor.health(CHECK_TIMEOUT).await,
             #[cfg(feature = "cluster")]

@@ -2,10 +2,10 @@
 
 use redis::aio::MultiplexedConnection;
 
-use super::plain_connection::PlainConnection;
+use crate::backend::redis::direct::plain_connection::PlainConnection;
 
 /// The client library, or our own connection.
-pub(super) enum Transport {
+pub(crate) enum Transport {
     Multiplexed(MultiplexedConnection),
     Plain(PlainConnection),
 }

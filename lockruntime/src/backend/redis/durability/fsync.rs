@@ -18,16 +18,16 @@ const SETTINGS: [(&str, &str); 2] = [
     ("no-appendfsync-on-rewrite", "no"),
 ];
 
-pub(in crate::backend::redis) const SET_BOTH: &str =
+pub(crate) const SET_BOTH: &str =
     "run CONFIG SET appendfsync always and CONFIG SET no-appendfsync-on-rewrite no";
-pub(in crate::backend::redis) const SHOW_OR_STATE: &str = "give the user +config|get (if you \
+pub(crate) const SHOW_OR_STATE: &str = "give the user +config|get (if you \
     can't, verify yourself that the server has `appendfsync always` and \
     `no-appendfsync-on-rewrite no`, and state that with LOCK_APPENDFSYNC=always, or with \
     assume_appendfsync_always() on the manager's builder)";
 
 /// What is known of the [`SETTINGS`].
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(in crate::backend::redis) enum Fsync {
+pub(crate) enum Fsync {
     /// The server shows the right values.
     Always,
     /// It hides a value, which the user has stated.
@@ -40,7 +40,7 @@ pub(in crate::backend::redis) enum Fsync {
 
 impl Fsync {
     /// Asks the server. `None` if there is no answer.
-    pub(in crate::backend::redis) async fn read(side: &mut SideConnection) -> Option<Self> {
+    pub(crate) async fn read(side: &mut SideConnection) -> Option<Self> {
         let mut commands = Pipeline::new();
         // Redis 6.2 only takes one name at a time.
         for (name, _) in SETTINGS {
@@ -83,7 +83,7 @@ impl Fsync {
         })
     }
 
-    pub(in crate::backend::redis) fn passes(&self) -> bool {
+    pub(crate) fn passes(&self) -> bool {
         matches!(self, Self::Always | Self::Stated)
     }
 

@@ -16,10 +16,18 @@
 //! 6. After a restart or a failover, the replicas attach later than we look. So a server doesn't
 //!    count as alone if it was promoted, or once any look has seen a replica.
 
+mod confirmations;
 pub(super) mod fsync;
+mod monitoring;
 pub(super) mod permissions;
 pub(super) mod promotion;
+pub(super) mod proof;
+#[cfg(feature = "sentinel")]
+pub(super) mod replica_views;
+pub(super) mod replicas;
+pub(super) mod requests;
 pub(super) mod verdict;
+pub(super) mod wait_connection;
 
 use std::pin::pin;
 use std::sync::atomic::{AtomicBool, Ordering};

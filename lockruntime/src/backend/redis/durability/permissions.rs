@@ -7,19 +7,19 @@ use redis::Pipeline;
 use crate::backend::redis::connect::SideConnection;
 use crate::backend::redis::server_error;
 
-pub(in crate::backend::redis) const WAIT_IS_REFUSED: &str = "WAIT is refused, so calls with \
+pub(crate) const WAIT_IS_REFUSED: &str = "WAIT is refused, so calls with \
     on_interrupted = \"refuse\" can't start while this master has a replica. On each master and \
     replica, give the user +wait, and let any proxy pass that command on";
-pub(in crate::backend::redis) const IS_DEAF: &str = "a sentinel refuses the subscription to its \
+pub(crate) const IS_DEAF: &str = "a sentinel refuses the subscription to its \
     failovers, so calls with on_interrupted = \"refuse\" can't start while this master has a \
     replica. On each sentinel, give sentinel_user +subscribe &+switch-master &+selected-slave";
 #[cfg(feature = "sentinel")]
-pub(in crate::backend::redis) const HIDES_REPLICAS: &str = "a sentinel refuses SENTINEL REPLICAS, \
+pub(crate) const HIDES_REPLICAS: &str = "a sentinel refuses SENTINEL REPLICAS, \
     so calls with on_interrupted = \"refuse\" pause for as long as no replica confirms, even \
     without any. On each sentinel, give sentinel_user +sentinel";
 
 /// Whether the server takes `WAIT`. `None` if there is no answer.
-pub(in crate::backend::redis) async fn may_wait(side: &mut SideConnection) -> Option<bool> {
+pub(crate) async fn may_wait(side: &mut SideConnection) -> Option<bool> {
     let mut command = Pipeline::new();
     command.cmd("WAIT").arg(0).arg(1);
     let Some(replies) = side.send(&command, Duration::ZERO).await.ok()? else {

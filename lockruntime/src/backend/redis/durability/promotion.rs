@@ -26,7 +26,7 @@ use crate::backend::redis::info::field;
 use crate::backend::redis::reply;
 
 /// For a URL that names one server. Nobody tells us whom a failover would choose.
-pub(in crate::backend::redis) fn count_needed_by_url(info: &str) -> usize {
+pub(crate) fn count_needed_by_url(info: &str) -> usize {
     let hides_replicas = field(info, "connected_slaves").is_none();
     usize::from(hides_replicas || count_online(info) > 0)
 }
@@ -34,7 +34,7 @@ pub(in crate::backend::redis) fn count_needed_by_url(info: &str) -> usize {
 /// A replica as one sentinel sees it.
 #[cfg(feature = "sentinel")]
 #[derive(Clone, Copy, Debug)]
-pub(in crate::backend::redis) struct Replica {
+pub(crate) struct Replica {
     /// The lowest wins. `None` if it is never promoted.
     priority: Option<u64>,
     is_linked: bool,
@@ -47,7 +47,7 @@ pub(in crate::backend::redis) struct Replica {
 #[cfg(feature = "sentinel")]
 impl Replica {
     /// Reads a reply to `SENTINEL REPLICAS`. A sentinel that refuses it is taken to have one replica.
-    pub(in crate::backend::redis) fn read_all(replicas: &Value) -> Vec<Self> {
+    pub(crate) fn read_all(replicas: &Value) -> Vec<Self> {
         let replicas = reply::sequence(replicas).unwrap_or(&[Value::Nil]);
         replicas.iter().map(Self::read).collect()
     }
@@ -73,20 +73,16 @@ impl Replica {
 /// What decides beside a sentinel's list of replicas.
 #[cfg(feature = "sentinel")]
 #[derive(Clone, Copy, Debug)]
-pub(in crate::backend::redis) struct Trust {
+pub(crate) struct Trust {
     /// Most sentinels have named this master. Otherwise the others may be cut off from us, and
     /// promote a replica that is only down for those that we reach.
-    pub(in crate::backend::redis) has_majority: bool,
+    pub(crate) has_majority: bool,
     /// A replica has confirmed a mark on the current connection.
-    pub(in crate::backend::redis) has_confirmed: bool,
+    pub(crate) has_confirmed: bool,
 }
 
 #[cfg(feature = "sentinel")]
-pub(in crate::backend::redis) fn count_needed_by_sentinel(
-    info: &str,
-    replicas: &[Replica],
-    trust: Trust,
-) -> usize {
+pub(crate) fn count_needed_by_sentinel(info: &str, replicas: &[Replica], trust: Trust) -> usize {
     // Rule 3.
     let was_promoted = field(info, "second_repl_offset") != Some("-1");
     let awaits_old_master = was_promoted && !trust.has_confirmed;
@@ -111,11 +107,7 @@ pub(in crate::backend::redis) fn count_needed_by_sentinel(
 /// `slots` is the master's own reply to `CLUSTER SLOTS`, if it was asked. That reply omits a replica
 /// that has failed or has never been in sync. `slot` is one of that master's.
 #[cfg(feature = "cluster")]
-pub(in crate::backend::redis) fn count_needed_in_cluster(
-    info: &str,
-    slots: Option<&Value>,
-    slot: u16,
-) -> usize {
+pub(crate) fn count_needed_in_cluster(info: &str, slots: Option<&Value>, slot: u16) -> usize {
     let ranges = slots.and_then(reply::sequence).unwrap_or_default();
     let has_no_replica = ranges.iter().filter_map(reply::sequence).any(|range| {
         matches!(range, [Value::Int(first), Value::Int(last), _master]
@@ -125,7 +117,7 @@ pub(in crate::backend::redis) fn count_needed_in_cluster(
 }
 
 /// No wait can get more confirmations than this, unless another replica attaches.
-pub(in crate::backend::redis) fn count_online(info: &str) -> usize {
+pub(crate) fn count_online(info: &str) -> usize {
     list_online(info).count()
 }
 

@@ -24,20 +24,19 @@ use crate::backend::redis::info::{self, field};
 use crate::backend::{BackendError, BackendErrorKind};
 
 /// `lockctl doctor` has this phrase in each line that stops such calls. The runbook quotes it.
-pub(in crate::backend::redis) const REFUSALS: &str = "Until then, calls with on_interrupted = \"refuse\" fail, unless their manager has \
+pub(crate) const REFUSALS: &str = "Until then, calls with on_interrupted = \"refuse\" fail, unless their manager has \
      check_durability(false)";
-pub(in crate::backend::redis) const TURN_ON: &str = "run CONFIG SET appendonly yes";
-pub(in crate::backend::redis) const WAIT: &str = "wait until INFO persistence shows aof_rewrite_in_progress:0, aof_rewrite_scheduled:0 and \
+pub(crate) const TURN_ON: &str = "run CONFIG SET appendonly yes";
+pub(crate) const WAIT: &str = "wait until INFO persistence shows aof_rewrite_in_progress:0, aof_rewrite_scheduled:0 and \
      aof_last_bgrewrite_status:ok, and only then change the configuration file, because a restart \
      with `appendonly yes` and no finished file starts empty";
-pub(in crate::backend::redis) const STOP_EVICTION: &str =
-    "run CONFIG SET maxmemory-policy noeviction";
-pub(in crate::backend::redis) const RETRY_REWRITE: &str =
+pub(crate) const STOP_EVICTION: &str = "run CONFIG SET maxmemory-policy noeviction";
+pub(crate) const RETRY_REWRITE: &str =
     "If the rewrite fails, see the server's log, and run BGREWRITEAOF";
 
 /// The state of a server's append-only file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(in crate::backend::redis) enum File {
+pub(crate) enum File {
     Missing,
     Unfinished,
     Finished,
@@ -45,24 +44,24 @@ pub(in crate::backend::redis) enum File {
 
 /// What the last look at a `run_id` has shown.
 #[derive(Clone, Debug)]
-pub(in crate::backend::redis) struct Earlier {
+pub(crate) struct Earlier {
     pub(super) file: File,
     pub(super) replication_id: Option<String>,
 }
 
 /// What one reply to `INFO` proves. `None` stands for something that it doesn't show.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(in crate::backend::redis) struct Verdict {
-    pub(in crate::backend::redis) file: Option<File>,
-    pub(in crate::backend::redis) policy: Option<String>,
+pub(crate) struct Verdict {
+    pub(crate) file: Option<File>,
+    pub(crate) policy: Option<String>,
     /// This isn't in `INFO`, so it is `None` until `CONFIG GET` has been answered or denied.
-    pub(in crate::backend::redis) fsync: Option<Fsync>,
+    pub(crate) fsync: Option<Fsync>,
 }
 
 impl Verdict {
     /// `text` is empty if the server refuses `INFO`. `earlier` is from the last look at the same
     /// `run_id`. There is no verdict while the server loads, because it then shows `aof_enabled:0`.
-    pub(in crate::backend::redis) fn read(text: &str, earlier: Option<&Earlier>) -> Option<Self> {
+    pub(crate) fn read(text: &str, earlier: Option<&Earlier>) -> Option<Self> {
         let is_loading = |name| field(text, name) == Some("1");
         if is_loading("loading") || is_loading("async_loading") {
             return None;
@@ -74,7 +73,7 @@ impl Verdict {
         })
     }
 
-    pub(in crate::backend::redis) fn passes(&self) -> bool {
+    pub(crate) fn passes(&self) -> bool {
         self.passes_info() && self.passes_fsync()
     }
 
@@ -87,7 +86,7 @@ impl Verdict {
     }
 
     /// The policy, if it allows eviction. It counts without a limit too, which can be set any time.
-    pub(in crate::backend::redis) fn evicting_policy(&self) -> Option<&str> {
+    pub(crate) fn evicting_policy(&self) -> Option<&str> {
         self.policy.as_deref().filter(|name| *name != "noeviction")
     }
 
@@ -112,7 +111,7 @@ impl Verdict {
     }
 
     /// Says how the server can lose data, and what to do about it.
-    pub(in crate::backend::redis) fn describe_problem(&self) -> Option<String> {
+    pub(crate) fn describe_problem(&self) -> Option<String> {
         if self.passes() {
             return None;
         }

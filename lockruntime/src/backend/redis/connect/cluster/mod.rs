@@ -40,23 +40,20 @@ use crate::os::backoff::Backoff;
 use crate::os::clock;
 use crate::os::mutex::lock;
 use slots::Slots;
-pub(super) use slots::node_ids;
-pub(in crate::backend::redis) use slots::slot_of;
+pub(crate) use slots::slot_of;
 use topology_probe::TopologyProbe;
 
 /// How often to read the map: while something is wrong, and otherwise.
 const FIRST_PAUSE: Duration = Duration::from_millis(50);
 const LAST_PAUSE: Duration = Duration::from_millis(250);
 const QUIET_PAUSE: Duration = Duration::from_secs(10);
-/// How often a call that waits for a verdict on durability looks whether its master has changed.
-const MASTER_RECHECK: Duration = Duration::from_millis(100);
 /// How often `lockctl` checks whether the first query for the map has finished.
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
 /// How many keys to try to find one in a slot of a given server.
 const PROBES: u32 = 50_000;
 
 /// A cluster. See the [module](self).
-pub(in crate::backend::redis) struct Cluster {
+pub(crate) struct Cluster {
     name: String,
     /// An endpoint with the user and settings of all servers.
     server: Endpoint,
@@ -84,7 +81,7 @@ struct Member {
 
 impl Cluster {
     /// `seeds` are host and port of some of the servers. `server` has the user and settings of all, at any address.
-    pub(in crate::backend::redis) fn new(seeds: Vec<Arc<str>>, server: Endpoint) -> Self {
+    pub(crate) fn new(seeds: Vec<Arc<str>>, server: Endpoint) -> Self {
         let (new, made) = mpsc::unbounded_channel();
         Self {
             name: seeds.join(","),
@@ -207,24 +204,9 @@ impl Cluster {
         self.supervisor(&master).ok()
     }
 
-    /// Waits for the verdict on the slot's master, which may change meanwhile.
-    pub(super) async fn await_durability(&self, slot: u16) -> Result<(), BackendError> {
-        loop {
-            // All masters are asked at once, so that only the first call waits for a round trip.
-            let masters = self.slots.borrow().masters();
-            for supervisor in masters.iter().flat_map(|master| self.supervisor(master)) {
-                supervisor.durability.start();
-            }
-            let verdict = async {
-                match self.supervisor_of(slot) {
-                    Some(supervisor) => supervisor.durability.await_verdict().await,
-                    None => future::pending().await,
-                }
-            };
-            if let Some(verdict) = clock::within(MASTER_RECHECK, verdict).await {
-                return verdict;
-            }
-        }
+    pub(super) fn supervisors(&self) -> Vec<Arc<Supervisor>> {
+        let masters = self.slots.borrow().masters();
+        masters.iter().flat_map(|it| self.supervisor(it)).collect()
     }
 
     /// See [`Supervisor::unused_record`].

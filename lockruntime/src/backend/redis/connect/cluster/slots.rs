@@ -19,7 +19,7 @@ const SLOTS: u16 = 16_384;
 const NO_ADDRESS: &str = "noaddr:0";
 
 /// The slot of a key: that of its hash tag, if it has one.
-pub(in crate::backend::redis) fn slot_of(key: &str) -> u16 {
+pub(crate) fn slot_of(key: &str) -> u16 {
     let tag = key
         .split_once('{')
         .and_then(|(_, rest)| Some(rest.split_once('}')?.0))
@@ -35,16 +35,6 @@ fn crc16(bytes: &[u8]) -> u16 {
             (crc << 1) ^ if carry { 0x1021 } else { 0 }
         })
     })
-}
-
-/// The ids of all nodes in a reply to `CLUSTER SLOTS`.
-pub(in crate::backend::redis::connect) fn node_ids(reply: &Value) -> Vec<String> {
-    let ranges = reply::sequence(reply).unwrap_or_default().iter();
-    let nodes = ranges.filter_map(reply::sequence).flatten();
-    let ids = nodes.filter_map(|node| reply::text(reply::sequence(node)?.get(2)?));
-    // A node is listed for each of its ranges.
-    let ids: BTreeSet<_> = ids.filter(|id| !id.is_empty()).collect();
-    ids.into_iter().map(str::to_owned).collect()
 }
 
 /// The known masters of all slots.

@@ -12,10 +12,10 @@ use redis::RedisError;
 use redis::aio::MultiplexedConnection;
 
 use super::endpoint_at;
-use super::slots::{Slots, node_ids};
+use super::slots::Slots;
 use crate::backend::redis::connect::endpoint::Endpoint;
 use crate::backend::redis::connect::failure::Failure;
-use crate::backend::redis::connect::group_ids::GroupIds;
+use crate::backend::redis::connect::group_ids::{GroupIds, node_ids};
 use crate::backend::redis::connect::login::Session;
 use crate::backend::redis::connect::queries::Queries;
 use crate::os::mutex::lock;

@@ -194,7 +194,7 @@ impl Supervisor {
     }
 
     /// Whether the URL names this server, and not sentinels or a cluster.
-    pub(super) fn is_in_url(&self) -> bool {
+    pub(crate) fn is_in_url(&self) -> bool {
         self.refresh.is_none() && !self.source.must_be_master()
     }
 

@@ -10,9 +10,9 @@ use redis::Value;
 
 use super::Supervisor;
 use super::handshake::Connected;
-use crate::backend::redis::connect::cluster::node_ids;
 use crate::backend::redis::connect::endpoint::{Endpoint, SHORTEST_ATTEMPT};
 use crate::backend::redis::connect::failure::Failure;
+use crate::backend::redis::connect::group_ids::node_ids;
 use crate::backend::redis::server_error;
 use crate::os::clock;
 

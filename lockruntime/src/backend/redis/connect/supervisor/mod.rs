@@ -27,7 +27,6 @@
 //! Dropping [`run`](Supervisor::run) at any point is safe: `state` changes in single steps, and callers time out by themselves.
 
 mod comparison;
-mod confirmations;
 mod handshake;
 mod health;
 #[cfg(feature = "cluster")]
@@ -58,17 +57,16 @@ use super::watchers::Watchers;
 use super::{health_check, upkeep};
 use crate::backend::patience::MinWait;
 use crate::backend::redis::durability::Monitor;
+use crate::backend::redis::durability::requests::Confirmations;
 use crate::backend::redis::rights;
 use crate::backend::{BackendError, Notifier};
 use crate::health::Finding;
 use crate::os::backoff::Backoff;
 use crate::os::clock::{self, Moment};
 use crate::telemetry::{self, Event};
-use confirmations::Confirmations;
-pub(in crate::backend::redis) use confirmations::{Unconfirmed, Written};
 use handshake::Connected;
 use name::NameState;
-pub(in crate::backend::redis) use source::Source;
+pub(crate) use source::Source;
 
 const FIRST_PAUSE: Duration = Duration::from_millis(50);
 const LAST_PAUSE: Duration = Duration::from_secs(1);
@@ -76,8 +74,8 @@ const PAUSES: Backoff = Backoff::new(FIRST_PAUSE, LAST_PAUSE);
 /// Invariant 4: a connection that lasts this long has worked.
 const SHORT_LIFE: Duration = Duration::from_secs(1);
 /// Keeps one connection open. See the [module](self).
-pub(in crate::backend::redis) struct Supervisor {
-    source: Source,
+pub(crate) struct Supervisor {
+    pub(crate) source: Source,
     /// Makes the key that the check of the user's rights uses. By default the key of a lock without a name.
     probe: Option<Probe>,
     /// Notified when a connection is lost, because another server may be the master now.
@@ -86,8 +84,8 @@ pub(in crate::backend::redis) struct Supervisor {
     #[cfg(feature = "cluster")]
     cluster_ids: Option<Arc<GroupIds>>,
     name_state: NameState,
-    pub(super) durability: Monitor,
-    confirmations: Confirmations,
+    pub(crate) durability: Monitor,
+    pub(crate) confirmations: Confirmations,
     state: watch::Sender<ConnectionState>,
     watchers: Watchers,
     /// When the server became unreachable, by the boot-time clock in nanoseconds. 0 while it is reachable.
@@ -103,14 +101,14 @@ pub(in crate::backend::redis) struct Supervisor {
     /// The latest connection got no reply to `INFO`.
     info_failed: AtomicBool,
     /// The server refuses scripts with keys of several locks: it is a sharded service behind one address.
-    pub(in crate::backend::redis) is_sharded: AtomicBool,
+    pub(crate) is_sharded: AtomicBool,
 }
 
 /// Makes a key from the prefix of all keys.
 pub(super) type Probe = Box<dyn Fn(&str) -> String + Send + Sync>;
 
 #[derive(Clone)]
-enum ConnectionState {
+pub(crate) enum ConnectionState {
     /// Not connected. `failure` is that of the latest attempt.
     Down {
         attempts: u64,
@@ -130,7 +128,7 @@ struct Current {
 }
 
 impl Supervisor {
-    pub(in crate::backend::redis) fn new(source: Source) -> Self {
+    pub(crate) fn new(source: Source) -> Self {
         Self {
             state: watch::Sender::new(ConnectionState::Down {
                 attempts: 0,
@@ -176,7 +174,7 @@ impl Supervisor {
     }
 
     /// The server's address, or the master's name and its sentinels.
-    pub(in crate::backend::redis) fn name(&self) -> &str {
+    pub(crate) fn name(&self) -> &str {
         match &self.source {
             Source::Server(endpoint) => &endpoint.address,
             #[cfg(feature = "sentinel")]
@@ -193,7 +191,7 @@ impl Supervisor {
     }
 
     /// The server, if it is always the same one.
-    pub(in crate::backend::redis) fn endpoint(&self) -> Option<&Endpoint> {
+    pub(crate) fn endpoint(&self) -> Option<&Endpoint> {
         match &self.source {
             Source::Server(endpoint) => Some(endpoint),
             #[cfg(feature = "sentinel")]
@@ -203,7 +201,7 @@ impl Supervisor {
 
     /// The record of a lock on this server whose key contains `name`. No call can have that key: keys contain `%` only before two
     /// hexadecimal digits.
-    pub(in crate::backend::redis) fn unused_record(&self, name: &str) -> Option<String> {
+    pub(crate) fn unused_record(&self, name: &str) -> Option<String> {
         let prefix = rights::prefix_of(self.channel.get()?);
         Some(self.probe_key(format!("{prefix}%!{name}")))
     }
@@ -216,16 +214,21 @@ impl Supervisor {
     }
 
     /// The current connection, if there is one.
-    pub(in crate::backend::redis) fn current(&self) -> Option<Arc<Connection>> {
+    pub(crate) fn current(&self) -> Option<Arc<Connection>> {
         match &*self.state.borrow() {
             ConnectionState::Up(connection) => Some(Arc::clone(connection)),
             ConnectionState::Down { .. } => None,
         }
     }
 
+    /// Reports each change of the current connection.
+    pub(crate) fn subscribe(&self) -> watch::Receiver<ConnectionState> {
+        self.state.subscribe()
+    }
+
     /// Waits for a connection that was opened after `since`, and returns when it was opened.
     #[cfg(feature = "quorum")]
-    pub(in crate::backend::redis) async fn await_connection_after(&self, since: Moment) -> Moment {
+    pub(crate) async fn await_connection_after(&self, since: Moment) -> Moment {
         let mut state = self.state.subscribe();
         loop {
             if let ConnectionState::Up(connection) = &*state.borrow_and_update()
@@ -246,7 +249,7 @@ impl Supervisor {
     }
 
     /// The current connection. If there is none, waits for the result of one attempt, for at most `limit`.
-    pub(in crate::backend::redis) async fn connection(
+    pub(crate) async fn connection(
         &self,
         limit: Duration,
     ) -> Result<Arc<Connection>, BackendError> {
@@ -256,7 +259,7 @@ impl Supervisor {
     }
 
     /// Like [`connection`](Self::connection), but returns the failure itself.
-    pub(in crate::backend::redis) async fn try_connection(
+    pub(crate) async fn try_connection(
         &self,
         mut limit: Duration,
     ) -> Result<Arc<Connection>, Failure> {
@@ -293,7 +296,7 @@ impl Supervisor {
     }
 
     /// Keeps a connection open, forever.
-    pub(in crate::backend::redis) async fn run(&self, channel: &str, notifier: &Notifier) {
+    pub(crate) async fn run(&self, channel: &str, notifier: &Notifier) {
         self.channel.get_or_init(|| channel.to_owned());
         let supervising = self.supervise(channel, notifier);
         let watching = self.source.watch();
@@ -414,11 +417,11 @@ impl Supervisor {
         }
     }
 
-    fn is_in_cluster(&self) -> bool {
+    pub(crate) fn is_in_cluster(&self) -> bool {
         self.refresh.is_some()
     }
 
-    fn refresh_cluster(&self) {
+    pub(crate) fn refresh_cluster(&self) {
         if let Some(refresh) = &self.refresh {
             refresh.notify_one();
         }

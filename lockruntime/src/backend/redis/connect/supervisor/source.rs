@@ -6,7 +6,7 @@ use crate::backend::redis::connect::failure::Failure;
 use crate::backend::redis::connect::sentinel::Sentinels;
 
 /// Where the server is.
-pub(in crate::backend::redis) enum Source {
+pub(crate) enum Source {
     /// Always at the same address.
     Server(Box<Endpoint>),
     /// Where the sentinels say.

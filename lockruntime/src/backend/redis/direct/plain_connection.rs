@@ -24,8 +24,8 @@ use redis::{Cmd, RedisError, Value};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, ReadHalf, WriteHalf};
 use tokio::sync::oneshot;
 
-use super::framing::Framing;
 use super::group::{Member, OpenGroup, Outcome, SentGroup};
+use crate::backend::redis::connect::Framing;
 use crate::os::mutex::lock;
 
 /// Room for the replies that usually arrive together.
@@ -38,11 +38,11 @@ const BATCH: usize = 4_096;
 const CROWD: usize = 2;
 
 /// TCP, TLS, or a Unix socket.
-pub(super) trait Socket: AsyncRead + AsyncWrite + Send + Unpin {}
+pub(crate) trait Socket: AsyncRead + AsyncWrite + Send + Unpin {}
 
 impl<S: AsyncRead + AsyncWrite + Send + Unpin> Socket for S {}
 
-pub(super) struct PlainConnection(Arc<Mutex<Pipeline>>);
+pub(crate) struct PlainConnection(Arc<Mutex<Pipeline>>);
 
 #[derive(Default)]
 struct Pipeline {
@@ -69,7 +69,7 @@ enum Waiting {
 
 impl PlainConnection {
     /// Starts the driver on the current runtime.
-    pub(super) fn new(socket: Box<dyn Socket>) -> Self {
+    pub(crate) fn new(socket: Box<dyn Socket>) -> Self {
         let (reader, writer) = tokio::io::split(socket);
         let pipeline = Arc::new(Mutex::new(Pipeline {
             writer: Some(writer),
@@ -85,7 +85,7 @@ impl PlainConnection {
     }
 
     /// Sends a command, and waits for its reply. An error of the server is a [`Value::ServerError`].
-    pub(super) async fn send(&self, command: &Cmd) -> Result<Value, RedisError> {
+    pub(crate) async fn send(&self, command: &Cmd) -> Result<Value, RedisError> {
         let (reply, received) = oneshot::channel();
         self.add(|pipeline| {
             pipeline.close_groups();
@@ -97,12 +97,12 @@ impl PlainConnection {
     }
 
     /// Whether the next request should join a group.
-    pub(super) fn is_crowded(&self) -> bool {
+    pub(crate) fn is_crowded(&self) -> bool {
         lock(&self.0).callers >= CROWD
     }
 
     /// Adds a request to the open group. The future doesn't borrow the request.
-    pub(super) fn join(&self, member: &Member<'_>) -> impl Future<Output = Outcome> + use<> {
+    pub(crate) fn join(&self, member: &Member<'_>) -> impl Future<Output = Outcome> + use<> {
         let (reply, received) = oneshot::channel();
         self.add(|pipeline| {
             if pipeline.group_for(member).has(member) {

@@ -1,18 +1,22 @@
 //! What an operator can do: list locks and interrupted attempts, and check each server.
 
+mod export;
+mod replace;
+mod scan;
+mod server_info;
+pub(super) mod trial;
+
 use std::sync::Arc;
 
 use futures_util::future::join_all;
 
 use super::connect::Connection;
-use super::scan::Found;
-use super::{
-    CONNECT_LIMIT, RedisBackend, RedisShared, SNAPSHOT_TIMEOUT, keys, scan, server_info, trial,
-};
+use super::{CONNECT_LIMIT, RedisBackend, RedisShared, SNAPSHOT_TIMEOUT, keys};
 use crate::backend::{
     BackendError, BackendErrorKind, CheckState, InterruptedList, Inventory, Listing, ServerInfo,
 };
 use crate::health::{Finding, Health};
+use scan::Found;
 
 impl RedisShared {
     /// Lists the locks of all servers.
@@ -49,7 +53,7 @@ impl RedisShared {
     }
 
     /// Scans each server. One that doesn't reply is a gap, and it is an error if none replies.
-    pub(super) async fn scan_all<T, F>(
+    async fn scan_all<T, F>(
         &self,
         scan: impl Fn(Arc<Connection>) -> F,
     ) -> Result<Found<T>, BackendError>

@@ -10,11 +10,12 @@ use std::time::Duration;
 use futures_util::stream::{self, StreamExt, TryStreamExt};
 use redis::{Cmd, Value};
 
-use super::connect::Connection;
 use super::scan::{self, Found, Scan};
-use super::script::Script;
-use super::{CONNECT_LIMIT, RedisShared, info, keys, label, reply, script_texts, server_info};
+use super::server_info;
 use crate::backend::export::{Content, Entry, Export, Exported, Scope, Server, split_by_size};
+use crate::backend::redis::connect::Connection;
+use crate::backend::redis::script::Script;
+use crate::backend::redis::{CONNECT_LIMIT, RedisShared, info, keys, label, reply, script_texts};
 use crate::backend::{BackendError, Listing, MarkLabel};
 use crate::health::Finding;
 use crate::os::clock;
@@ -40,7 +41,7 @@ enum Read {
 }
 
 impl RedisShared {
-    pub(super) async fn describe_servers(&self) -> Result<Vec<Server>, BackendError> {
+    pub(crate) async fn describe_servers(&self) -> Result<Vec<Server>, BackendError> {
         let mut servers = Vec::new();
         for (address, connection) in self.topology.connections(CONNECT_LIMIT).await? {
             let text = match &connection {
@@ -56,7 +57,7 @@ impl RedisShared {
         Ok(servers)
     }
 
-    pub(super) async fn read_result(&self, record: String) -> Result<Option<Entry>, BackendError> {
+    pub(crate) async fn read_result(&self, record: String) -> Result<Option<Entry>, BackendError> {
         let script = Script::new(script_texts::EXPORT);
         let listing = Listing::new("", "*");
         let mut room = LARGE_RESULT;
@@ -75,7 +76,7 @@ impl RedisShared {
         }
     }
 
-    pub(super) async fn export_results(&self, export: &Export) -> Result<Exported, BackendError> {
+    pub(crate) async fn export_results(&self, export: &Export) -> Result<Exported, BackendError> {
         // Few services need this script, so managers don't hash it when they start.
         let script = &Script::new(script_texts::EXPORT);
         let scan = |connection: Arc<Connection>| async move {

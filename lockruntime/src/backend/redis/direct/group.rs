@@ -20,19 +20,19 @@ const LEAST: usize = 4;
 const MOST: usize = 32;
 
 /// `group.lua` with the scripts that it calls.
-pub(in crate::backend::redis) struct GroupScript {
-    pub(in crate::backend::redis) text: Cow<'static, str>,
-    pub(in crate::backend::redis) hash: String,
-    pub(in crate::backend::redis) is_once: bool,
+pub(crate) struct GroupScript {
+    pub(crate) text: Cow<'static, str>,
+    pub(crate) hash: String,
+    pub(crate) is_once: bool,
 }
 
 /// One request for a group.
-pub(in crate::backend::redis) struct Member<'a> {
-    pub(in crate::backend::redis) script: &'a Arc<GroupScript>,
-    pub(in crate::backend::redis) is_release: bool,
+pub(crate) struct Member<'a> {
+    pub(crate) script: &'a Arc<GroupScript>,
+    pub(crate) is_release: bool,
     /// Its keys, and then its arguments.
-    pub(in crate::backend::redis) words: &'a Cmd,
-    pub(in crate::backend::redis) keys: usize,
+    pub(crate) words: &'a Cmd,
+    pub(crate) keys: usize,
 }
 
 impl Member<'_> {
@@ -48,7 +48,7 @@ impl Member<'_> {
 
 /// What happened to one request of a group.
 #[derive(Debug)]
-pub(in crate::backend::redis) enum Outcome {
+pub(crate) enum Outcome {
     /// The lock was free and has this token now, which is also the server's clock in microseconds. Or the lock is free now.
     Usual(u64),
     /// What the script for one request has replied.

@@ -28,13 +28,8 @@ use redis::{AsyncConnectionConfig, Cmd, ErrorKind, FromRedisValue, PushKind, Red
 use tokio::runtime::{Handle, Id};
 use tokio::sync::Notify;
 
-use super::connection::Connection;
-use super::endpoint::LONGEST_ATTEMPT;
-use super::endpoint::{self, Endpoint};
-use super::failure::Failure;
-use super::liveness::Liveness;
-use super::login::Session;
-use super::supervisor::Supervisor;
+use crate::backend::redis::connect::endpoint::{self, Endpoint, LONGEST_ATTEMPT};
+use crate::backend::redis::connect::{Connection, Failure, Liveness, Session, Supervisor};
 use crate::backend::redis::{keys, server_error};
 use crate::os::backoff::Backoff;
 use crate::os::clock::{self, Moment};
@@ -51,7 +46,7 @@ const LAST_PAUSE: Duration = Duration::from_secs(60);
 const LEAST_PAUSE: Duration = Duration::from_millis(50);
 
 /// The connections of all runtimes that lock often. `D` is what the caller makes of each.
-pub(in crate::backend::redis) struct RuntimeConnections<D> {
+pub(super) struct RuntimeConnections<D> {
     /// Few enough to search all of them.
     entries: Mutex<Vec<RuntimeEntry<D>>>,
     /// The server doesn't report its `run_id`, or the user may not read it.
@@ -88,7 +83,7 @@ impl Drop for EndOnDrop {
 }
 
 impl<D: Clone + Send + Sync + 'static> RuntimeConnections<D> {
-    pub(in crate::backend::redis) fn new() -> Arc<Self> {
+    pub(super) fn new() -> Arc<Self> {
         Arc::new(Self {
             entries: Mutex::default(),
             disabled: AtomicBool::new(false),
@@ -99,7 +94,7 @@ impl<D: Clone + Send + Sync + 'static> RuntimeConnections<D> {
     ///
     /// If the runtime calls often and has no connection, this method starts to open one. `make` then wraps the new connection once. It
     /// gets the server, the new connection, and `main`.
-    pub(in crate::backend::redis) fn current<S>(
+    pub(super) fn current<S>(
         self: &Arc<Self>,
         main: Arc<Connection>,
         server: impl FnOnce() -> S,
@@ -181,7 +176,7 @@ impl<D: Clone + Send + Sync + 'static> RuntimeConnections<D> {
     }
 
     /// When any of the connections last got a reply.
-    pub(in crate::backend::redis) fn last_reply(&self) -> Moment {
+    pub(super) fn last_reply(&self) -> Moment {
         let entries = lock(&self.entries);
         let open = entries
             .iter()
@@ -192,7 +187,7 @@ impl<D: Clone + Send + Sync + 'static> RuntimeConnections<D> {
 }
 
 /// Whether both are the same connection.
-pub(in crate::backend::redis) fn is_same(one: &Weak<Connection>, other: &Arc<Connection>) -> bool {
+pub(super) fn is_same(one: &Weak<Connection>, other: &Arc<Connection>) -> bool {
     std::ptr::eq(one.as_ptr(), Arc::as_ptr(other))
 }
 

@@ -22,10 +22,10 @@ use crate::os::clock::{self, Moment, millis_up};
 use crate::os::mutex::lock;
 
 /// The replies to a caller's commands, and how many replicas have what they wrote.
-pub(super) type Confirmed = (Vec<Value>, u64);
+pub(crate) type Confirmed = (Vec<Value>, u64);
 
 /// A connection for `WAIT`.
-pub(super) struct WaitConnection {
+pub(crate) struct WaitConnection {
     connection: MultiplexedConnection,
     /// The callers that the next `WAIT` confirms.
     batch: Mutex<Vec<WaitRequest>>,
@@ -43,7 +43,7 @@ struct WaitRequest {
 }
 
 impl WaitConnection {
-    pub(super) fn new(connection: MultiplexedConnection) -> Self {
+    pub(crate) fn new(connection: MultiplexedConnection) -> Self {
         Self {
             connection,
             batch: Mutex::default(),
@@ -52,7 +52,7 @@ impl WaitConnection {
     }
 
     /// Sends the commands, then waits for the replicas for at most `limit`. An earlier batch may take its time first.
-    pub(super) async fn confirm(
+    pub(crate) async fn confirm(
         &self,
         commands: &[Cmd],
         replicas: usize,

@@ -19,11 +19,11 @@ use std::sync::Arc;
 
 use redis::{Cmd, Value};
 
-use super::caller_connection::{RedisCallerConnection, Reply, Sending};
-use super::connect::Connection;
-use super::recent::RecentRelease;
-use super::script::Script;
-use super::{arguments, keys, once, reply};
+use super::{RedisCallerConnection, Reply, Sending};
+use crate::backend::redis::connect::Connection;
+use crate::backend::redis::recent::RecentRelease;
+use crate::backend::redis::script::Script;
+use crate::backend::redis::{arguments, keys, once, reply};
 use crate::backend::{AcquireReply, AcquireRequest, Acquired, ReleaseRequest, Released, Repeat};
 use crate::os::clock;
 use crate::token::{FencingToken, OwnerToken};

@@ -1,14 +1,17 @@
 //! Requests over the connections of the callers' own runtimes.
 
+pub(super) mod group;
+mod once;
+pub(super) mod plain_connection;
+mod runtime_connections;
+
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use futures_util::TryFutureExt;
 use redis::{Cmd, RedisError, Value};
 
-use super::connect::{
-    Connection, GroupScript, Member, Outcome, RuntimeConnections, Supervisor, is_same,
-};
+use super::connect::{Connection, Supervisor};
 use super::recent::RecentRelease;
 use super::script::{ARGUMENTS, SIZE, Script};
 use super::{RedisShared, arguments, keys, reply, server_error};
@@ -18,26 +21,28 @@ use crate::backend::{
 };
 use crate::os::clock::{self, Moment, millis_up};
 use crate::token::FencingToken;
+use group::{GroupScript, Member, Outcome};
+use runtime_connections::{RuntimeConnections, is_same};
 
 struct RedisCallerConnections {
     shared: Arc<RedisShared>,
     connections: Arc<RuntimeConnections<Arc<RedisCallerConnection>>>,
 }
 
-pub(super) struct RedisCallerConnection {
-    pub(super) shared: Arc<RedisShared>,
-    pub(super) connection: Arc<Connection>,
+struct RedisCallerConnection {
+    shared: Arc<RedisShared>,
+    connection: Arc<Connection>,
     /// The watchdog's connection when this one was made.
     main: Weak<Connection>,
 }
 
 /// How a request is sent, alone or in a group.
 #[derive(Clone, Copy)]
-pub(super) struct Sending<'a> {
-    pub(super) script: &'a Script,
-    pub(super) group: &'a Arc<GroupScript>,
-    pub(super) is_release: bool,
-    pub(super) keys: usize,
+struct Sending<'a> {
+    script: &'a Script,
+    group: &'a Arc<GroupScript>,
+    is_release: bool,
+    keys: usize,
 }
 
 impl Sending<'_> {
@@ -45,7 +50,7 @@ impl Sending<'_> {
     /// freed its lock. A failed acquire request has set no mark (`once/acquire_fast.lua`), and at
     /// worst a lock that ends with its lease. It isn't withdrawn, because a server that refuses
     /// writes would refuse that too, for as long as a shutdown waits.
-    pub(super) fn repeat_after_error(self) -> Repeat {
+    fn repeat_after_error(self) -> Repeat {
         if self.is_release {
             Repeat::Answered
         } else {
@@ -55,7 +60,7 @@ impl Sending<'_> {
 }
 
 /// The reply to a request that was sent alone or in a group.
-pub(super) enum Reply {
+enum Reply {
     /// See [`Outcome::Usual`].
     Usual(u64),
     /// The request's own part of its group's reply.
@@ -132,7 +137,7 @@ impl RedisCallerConnection {
 
     /// The watchdog repeats the request, because the lock is shared and needs another script. Any other
     /// reply here belongs to another request, so the connection is replaced.
-    pub(super) fn not_for_us(&self, value: &Value) -> Repeat {
+    fn not_for_us(&self, value: &Value) -> Repeat {
         if reply::is_shared(value) {
             return Repeat::Answered;
         }
@@ -141,7 +146,7 @@ impl RedisCallerConnection {
     }
 
     /// How many keys a request names: `few` if the server allows that.
-    pub(super) fn keys(&self, few: usize) -> usize {
+    fn keys(&self, few: usize) -> usize {
         if self.connection.takes_few_keys {
             few
         } else {
@@ -160,7 +165,7 @@ impl RedisCallerConnection {
     }
 
     /// Sends a request: in a group if several callers wait, or else alone.
-    pub(super) async fn send(
+    async fn send(
         &self,
         sending: Sending<'_>,
         write: impl Fn(&mut Cmd),
@@ -201,7 +206,7 @@ impl RedisCallerConnection {
 
     /// The watchdog's connection, if it is still the one that this one was compared with. Otherwise
     /// the watchdog may use another server by now.
-    pub(super) fn current_main(&self) -> Option<Arc<Connection>> {
+    fn current_main(&self) -> Option<Arc<Connection>> {
         let main = self.shared.topology.single().and_then(Supervisor::current);
         main.filter(|main| is_same(&self.main, main))
     }

@@ -10,9 +10,9 @@ use std::time::Duration;
 use futures_util::stream::{self, StreamExt, TryStreamExt};
 use redis::{Cmd, RedisError, Value};
 
-use super::connect::Connection;
-use super::script::Script;
-use super::{SNAPSHOT_TIMEOUT, keys, label, no_reply, reply, server_error};
+use crate::backend::redis::connect::Connection;
+use crate::backend::redis::script::Script;
+use crate::backend::redis::{SNAPSHOT_TIMEOUT, keys, label, no_reply, reply, server_error};
 use crate::backend::{BackendError, BackendErrorKind, InterruptedKey, Listed, Listing, LockState};
 
 /// How many keys one `SCAN` examines.

@@ -2,13 +2,13 @@
 
 use redis::{Cmd, Value};
 
-use super::connect::Connection;
-use super::script::Script;
-use super::{RedisShared, keys, reply, script_texts};
+use crate::backend::redis::connect::Connection;
+use crate::backend::redis::script::Script;
+use crate::backend::redis::{RedisShared, keys, reply, script_texts};
 use crate::backend::{BackendError, Replaced, Replacement};
 
 impl RedisShared {
-    pub(super) async fn replace_result(
+    pub(crate) async fn replace_result(
         &self,
         record: &str,
         Replacement { old, new }: Replacement,

@@ -6,31 +6,31 @@ use std::time::Duration;
 
 use redis::Value;
 
-use super::connect::Connection;
-use super::renewal::Renewal;
-use super::reply;
-use super::script::Script;
+use crate::backend::redis::connect::Connection;
+use crate::backend::redis::renewal::Renewal;
+use crate::backend::redis::reply;
+use crate::backend::redis::script::Script;
 use crate::backend::{BackendError, BackendErrorKind, Handoff, Notification, Notifier, Renewed};
 use crate::os::clock::Moment;
 use crate::token::FencingToken;
 
 /// How many replicas must have a grant.
-pub(super) struct Replicas {
+pub(crate) struct Replicas {
     count: usize,
     touch: Script,
 }
 
 impl Replicas {
-    pub(super) fn new(count: usize) -> Self {
+    pub(crate) fn new(count: usize) -> Self {
         Self {
             count,
-            touch: Script::new(include_str!("scripts/touch.lua")),
+            touch: Script::new(include_str!("../scripts/touch.lua")),
         }
     }
 
     /// Waits until the replicas have the renewal. The renewal runs again on the connection that waits, because `WAIT` only covers
     /// that connection's own writes. A slow master is awaited until `reply_by`.
-    pub(super) async fn confirm(
+    pub(crate) async fn confirm(
         &self,
         connection: &Connection,
         renewal: &Renewal<'_>,
@@ -69,12 +69,12 @@ fn is_done(replies: &[Value], token: FencingToken) -> bool {
 }
 
 /// Removes the grant from a handoff, because it isn't confirmed yet. The waiter then acquires as usual, and the reply is confirmed.
-pub(super) fn without_grant(handoff: Handoff) -> Handoff {
+pub(crate) fn without_grant(handoff: Handoff) -> Handoff {
     Handoff::new(handoff.ticket, handoff.number, FencingToken::new(0))
 }
 
 /// The same for all handoff messages.
-pub(super) fn without_grants(notifier: Notifier) -> Notifier {
+pub(crate) fn without_grants(notifier: Notifier) -> Notifier {
     notifier.filter_map(|notice| {
         Some(match notice {
             Notification::Handoff(handoff) => Notification::Handoff(without_grant(handoff)),

@@ -16,25 +16,22 @@
 //!    `WAIT` that would block the next batch.
 
 use std::pin::pin;
-use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use futures_util::future;
 use redis::{Pipeline, RedisError, Value};
 use tokio::sync::{mpsc, oneshot};
 
-use super::{Source, Supervisor};
+use super::permissions::{IS_DEAF, WAIT_IS_REFUSED};
+use super::promotion;
+use super::requests::{Request, Unconfirmed, Written};
 #[cfg(feature = "cluster")]
-use crate::backend::redis::connect::cluster::slot_of;
-use crate::backend::redis::connect::connection::Connection;
-use crate::backend::redis::connect::side_connection::SideConnection;
-use crate::backend::redis::durability::permissions::{IS_DEAF, WAIT_IS_REFUSED};
-use crate::backend::redis::durability::promotion;
+use crate::backend::redis::connect::slot_of;
+use crate::backend::redis::connect::{Connection, SideConnection, Source, Supervisor};
 use crate::backend::redis::{info, keys, reply, server_error};
 use crate::backend::{BackendError, BackendErrorKind};
 use crate::os::clock::{self, millis_up};
 use crate::os::mutex::lock;
-use crate::token::OwnerToken;
 
 /// How long one batch waits. A replica that lags by more never confirms.
 const WAIT_LIMIT: Duration = Duration::from_secs(2);
@@ -43,60 +40,11 @@ const SHORT_WAIT_LIMIT: Duration = Duration::from_millis(250);
 const LARGEST_BATCH: usize = 4_096;
 /// The pause before a batch is repeated for a reason that only time removes.
 const PAUSE: Duration = Duration::from_millis(20);
-const TOUCH: &str = include_str!("../../scripts/touch.lua");
-
-/// What the replicas must have.
-#[derive(Clone)]
-pub(in crate::backend::redis) struct Written {
-    pub(in crate::backend::redis) record: Arc<str>,
-    /// The ticket whose mark it is. Without one, it is all that the server has, and `record` must
-    /// be one that no lock uses.
-    pub(in crate::backend::redis) ticket: Option<OwnerToken>,
-}
-
-pub(in crate::backend::redis) enum Unconfirmed {
-    /// This server doesn't have the mark.
-    NoMark,
-    /// The master has changed, or may have.
-    OtherMaster,
-    Failed(BackendError),
-}
-
-struct Request {
-    written: Written,
-    outcome: oneshot::Sender<Result<(), Unconfirmed>>,
-}
-
-impl Request {
-    fn answer(self, outcome: Result<(), Unconfirmed>) {
-        // This fails if the caller is gone.
-        drop(self.outcome.send(outcome));
-    }
-}
-
-/// The way to the supervisor's task.
-pub(super) struct Confirmations {
-    requests: mpsc::UnboundedSender<Request>,
-    /// The task takes this, so that requests fail when a server has left its cluster.
-    receiver: Mutex<Option<mpsc::UnboundedReceiver<Request>>>,
-}
-
-impl Confirmations {
-    pub(super) fn new() -> Self {
-        let (requests, receiver) = mpsc::unbounded_channel();
-        Self {
-            requests,
-            receiver: Mutex::new(Some(receiver)),
-        }
-    }
-}
+const TOUCH: &str = include_str!("../scripts/touch.lua");
 
 impl Supervisor {
     /// Waits for one batch. The caller limits the time.
-    pub(in crate::backend::redis) async fn confirm(
-        &self,
-        written: &Written,
-    ) -> Result<(), Unconfirmed> {
+    pub(super) async fn confirm(&self, written: &Written) -> Result<(), Unconfirmed> {
         let (outcome, receiver) = oneshot::channel();
         let written = written.clone();
         // If this fails, it drops the sender.
@@ -106,10 +54,7 @@ impl Supervisor {
 
     /// Waits until the current connection's server has passed the check of durability, and a
     /// failover would keep this mark.
-    pub(in crate::backend::redis) async fn confirm_mark(
-        &self,
-        mark: &Written,
-    ) -> Result<(), Unconfirmed> {
+    pub(super) async fn confirm_mark(&self, mark: &Written) -> Result<(), Unconfirmed> {
         let pass = self.durability.pass().ok_or(Unconfirmed::OtherMaster)?;
         if pass.is_alone {
             self.find_mark(mark).await?;
@@ -137,11 +82,11 @@ impl Supervisor {
     }
 
     /// Sends batches, forever. A new connection fails the current batch.
-    pub(super) async fn send_confirmations(&self) {
+    pub(crate) async fn send_confirmations(&self) {
         let Some(mut requests) = lock(&self.confirmations.receiver).take() else {
             return future::pending().await;
         };
-        let mut state = self.state.subscribe();
+        let mut state = self.subscribe();
         loop {
             let sending = async {
                 match self.current() {

@@ -4,29 +4,39 @@
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use futures_util::future::try_join_all;
+use futures_util::future::{self, try_join_all};
 
-use super::connect::{Unconfirmed, Written};
-use super::{CONNECT_LIMIT, RedisShared, trial};
+use super::requests::{Unconfirmed, Written};
+use crate::backend::redis::operating::trial;
+use crate::backend::redis::{CONNECT_LIMIT, RedisShared};
 use crate::backend::{BackendError, BackendErrorKind, BoxFuture, Proof};
 use crate::os::clock::{self, Moment};
 use crate::token::OwnerToken;
 
 /// The pause before the next attempt, in which a cluster's map or a connection can be replaced.
 const PAUSE: Duration = Duration::from_millis(20);
+/// How often a call that waits for a verdict on durability looks whether its master has changed.
+const MASTER_RECHECK: Duration = Duration::from_millis(100);
 /// How long `lockctl` waits for replicas. A bulk write can leave them behind for a while.
 const WRITES_LIMIT: Duration = Duration::from_secs(10);
 
 /// It doesn't keep the backend alive, because the manager's handles own it.
-pub(super) struct RedisProof(pub(super) Weak<RedisShared>);
+pub(crate) struct RedisProof(pub(crate) Weak<RedisShared>);
 
 impl Proof for RedisProof {
     fn covers(&self, record: &str) -> bool {
-        (self.0.upgrade()).is_some_and(|shared| shared.topology.is_durable(record))
+        let master = self
+            .0
+            .upgrade()
+            .and_then(|it| it.topology.master_of(record));
+        master.is_some_and(|master| master.durability.has_pass())
     }
 
     fn is_safe_at_once(&self, _record: &str, since: Moment) -> bool {
-        (self.0.upgrade()).is_some_and(|shared| shared.topology.is_safe_at_once(since))
+        self.0.upgrade().is_some_and(|shared| {
+            let server = shared.topology.single();
+            server.is_some_and(|server| server.durability.is_safe_at_once(since))
+        })
     }
 
     fn confirm_mark(
@@ -50,11 +60,34 @@ impl Proof for RedisProof {
 }
 
 impl RedisShared {
+    /// Waits for the verdict on the master of this lock, which may change meanwhile.
+    pub(crate) async fn await_durability(&self, record: &str) -> Result<(), BackendError> {
+        loop {
+            // All masters are asked at once, so that only the first call waits for a round trip.
+            for master in self.topology.masters() {
+                master.durability.start();
+            }
+            let verdict = async {
+                match self.topology.master_of(record) {
+                    Some(master) => master.durability.await_verdict().await,
+                    None => future::pending().await,
+                }
+            };
+            if let Some(verdict) = clock::within(MASTER_RECHECK, verdict).await {
+                return verdict;
+            }
+        }
+    }
+
     async fn confirm_mark(&self, mark: &Written, limit: Duration) -> Result<(), BackendError> {
         let mut last_error = None;
         let attempts = async {
             loop {
-                let unconfirmed = match self.topology.confirm_mark(mark).await {
+                let outcome = match self.topology.master_of(&mark.record) {
+                    Some(master) => master.confirm_mark(mark).await,
+                    None => Err(Unconfirmed::OtherMaster),
+                };
+                let unconfirmed = match outcome {
                     Ok(()) => return Ok(()),
                     Err(unconfirmed) => unconfirmed,
                 };
@@ -67,7 +100,7 @@ impl RedisShared {
                         )));
                     }
                     Unconfirmed::OtherMaster => {
-                        self.topology.await_durability(&mark.record).await?;
+                        self.await_durability(&mark.record).await?;
                     }
                     Unconfirmed::Failed(error) if error.kind().is_transient() => {
                         last_error = Some(error);
@@ -83,7 +116,7 @@ impl RedisShared {
     }
 
     /// Waits until the replicas of each master have all that it has stored.
-    pub(super) async fn confirm_writes(&self) -> Result<(), BackendError> {
+    pub(crate) async fn confirm_writes(&self) -> Result<(), BackendError> {
         let masters = self.topology.connections(CONNECT_LIMIT).await?;
         let confirmations = masters.iter().map(|(at, _)| self.confirm_writes_at(at));
         try_join_all(confirmations).await.map(drop)
@@ -98,7 +131,11 @@ impl RedisShared {
                     record: record.into(),
                     ticket: None,
                 };
-                match self.topology.confirm_at(address, &all).await {
+                let outcome = match self.topology.master_at(address) {
+                    Ok(master) => master.confirm(&all).await,
+                    Err(error) => Err(Unconfirmed::Failed(error)),
+                };
+                match outcome {
                     Ok(()) => return Some(Ok(())),
                     Err(Unconfirmed::Failed(error)) if !error.kind().is_transient() => {
                         return Some(Err(error));

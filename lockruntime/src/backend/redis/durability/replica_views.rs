@@ -2,11 +2,11 @@
 
 use std::sync::Mutex;
 
-use crate::backend::redis::durability::promotion::{self, Replica, Trust};
+use super::promotion::{self, Replica, Trust};
 use crate::os::mutex::lock;
 
 #[derive(Default)]
-pub(super) struct ReplicaViews(Mutex<Views>);
+pub(crate) struct ReplicaViews(Mutex<Views>);
 
 #[derive(Default)]
 struct Views {
@@ -18,7 +18,7 @@ struct Views {
 
 impl ReplicaViews {
     /// Takes the `lists` of the sentinels that name this master. Without any, the last ones stay.
-    pub(super) fn learn(&self, master: String, lists: Vec<Vec<Replica>>, has_majority: bool) {
+    pub(crate) fn learn(&self, master: String, lists: Vec<Vec<Replica>>, has_majority: bool) {
         if lists.is_empty() {
             return self.distrust();
         }
@@ -30,13 +30,13 @@ impl ReplicaViews {
     }
 
     /// The lists are out of date, so a replica that was down may have returned.
-    pub(super) fn distrust(&self) {
+    pub(crate) fn distrust(&self) {
         lock(&self.0).has_majority = false;
     }
 
     /// The most confirmations that any sentinel's list needs, because any may lead the failover.
     /// `None` until they have named this master.
-    pub(super) fn count_needed(
+    pub(crate) fn count_needed(
         &self,
         master: &str,
         info: &str,

@@ -5,15 +5,16 @@ use std::time::Duration;
 
 use redis::{FromRedisValue, Value};
 
-use super::connect::{Connection, SideConnection};
-use super::durability::fsync::{Fsync, SET_BOTH, SHOW_OR_STATE};
-use super::durability::permissions::{WAIT_IS_REFUSED, may_wait};
-use super::durability::verdict::{
+use super::scan;
+use crate::backend::CheckState::{Bad, Good, Unknown, Warning};
+use crate::backend::redis::connect::{Connection, SideConnection};
+use crate::backend::redis::durability::fsync::{Fsync, SET_BOTH, SHOW_OR_STATE};
+use crate::backend::redis::durability::permissions::{WAIT_IS_REFUSED, may_wait};
+use crate::backend::redis::durability::verdict::{
     File, REFUSALS, RETRY_REWRITE, STOP_EVICTION, TURN_ON, Verdict, WAIT,
 };
-use super::info::{MEMORY, ROLE, VERSION};
-use super::{keys, reply, scan, server_error};
-use crate::backend::CheckState::{Bad, Good, Unknown, Warning};
+use crate::backend::redis::info::{self, MEMORY, ROLE, VERSION};
+use crate::backend::redis::{keys, reply, server_error};
 use crate::backend::{BackendErrorKind, CheckState, Listing, ServerInfo};
 use crate::health::Finding;
 use crate::os::clock;
@@ -47,7 +48,7 @@ pub(super) async fn collect(
     match read_info(connection).await {
         Ok(text) => {
             add_info(&mut info, &text);
-            if has_once && super::info::field(&text, "aof_enabled") == Some("1") {
+            if has_once && info::field(&text, "aof_enabled") == Some("1") {
                 let mut side = SideConnection::beside(connection);
                 add_fsync(&mut info, &mut side).await;
                 add_wait(&mut info, &mut side).await;
@@ -93,8 +94,8 @@ pub(super) async fn read_info(connection: &Connection) -> Result<String, String>
 
 /// Adds the checks that need nothing but the reply to `INFO`.
 fn add_info(info: &mut ServerInfo, text: &str) {
-    let field = |name| super::info::field(text, name).unwrap_or_default();
-    let health = super::info::read(text);
+    let field = |name| info::field(text, name).unwrap_or_default();
+    let health = info::read(text);
     let finding = |is: fn(&Finding) -> bool| health.findings.iter().find(|found| is(found));
     let unchecked = |check: &str| {
         let mut findings = health.findings.iter();
@@ -162,7 +163,7 @@ fn add_info(info: &mut ServerInfo, text: &str) {
 }
 
 fn describe_persistence(text: &str, file: Option<File>) -> (CheckState, String) {
-    let field = |name| super::info::field(text, name);
+    let field = |name| info::field(text, name);
     match (file, field("aof_last_write_status")) {
         (Some(File::Missing), _) => (
             Warning,
