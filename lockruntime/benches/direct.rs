@@ -49,7 +49,8 @@ struct Payer {
     once = "24h",
     on_interrupted = "refuse",
     fingerprint = "<size>",
-    manager = locks
+    manager = locks,
+    allow(expiring_mark)
 )]
 async fn pay(locks: &LockManager, id: u64, size: usize) -> Result<String, LockError> {
     lockruntime::start_effect();

@@ -39,7 +39,7 @@ struct Pool {
     give_back: mpsc::UnboundedSender<MultiplexedConnection>,
 }
 
-#[distributed_lock(key = "boleto:<id>", once = "24h", on_interrupted = "refuse", manager = locks)]
+#[distributed_lock(key = "boleto:<id>", once = "24h", on_interrupted = "refuse", manager = locks, allow(expiring_mark))]
 async fn pay(locks: &LockManager, id: u64) -> Result<String, LockError> {
     lockruntime::start_effect();
     Ok(format!("boleto {id} is paid"))

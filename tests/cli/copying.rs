@@ -34,7 +34,7 @@ async fn refund(id: &str) -> Result<u64, LockError> {
     key = "boleto:<id>",
     once = "1h",
     on_interrupted = "refuse",
-    allow(effect_in_helper)
+    allow(effect_in_helper, expiring_mark)
 )]
 async fn pay_unless_marked(id: &str) -> Result<u64, LockError> {
     Ok(0)

@@ -23,7 +23,7 @@ use crate::{DAY, interrupt, interrupt_with_ttl, on_each_backend, on_redis_and_po
     once = "24h",
     fingerprint = "<cents>",
     on_interrupted = "refuse",
-    allow(effect_in_helper)
+    allow(effect_in_helper, expiring_mark)
 )]
 async fn pay(id: u64, cents: u64) -> Result<u64, LockError> {
     Ok(0)

@@ -52,7 +52,7 @@ async fn hold(locks: LockManager, key: &str, seconds: u32) -> Result<(), LockErr
     Ok(())
 }
 
-#[distributed_lock(key = "boleto", once = "24h", on_interrupted = "refuse", manager = locks, allow(effect_in_helper))]
+#[distributed_lock(key = "boleto", once = "24h", on_interrupted = "refuse", manager = locks, allow(effect_in_helper, expiring_mark))]
 async fn pay(locks: LockManager) -> Result<(), LockError> {
     sleep(SECOND * 5).await;
     Ok(())

@@ -19,7 +19,7 @@ const SECOND: Duration = Duration::from_secs(1);
     key = "cart",
     once = "24h",
     on_interrupted = "refuse",
-    allow(effect_in_helper),
+    allow(effect_in_helper, expiring_mark),
     ignore(work)
 )]
 async fn check_out(work: impl Future<Output = Outcome>) -> Outcome {

@@ -76,7 +76,7 @@ const MINUTE: Duration = Duration::from_secs(60);
 const WEEK: Duration = Duration::from_secs(7 * 24 * 60 * 60);
 
 /// Charges, and then times out.
-#[distributed_lock(key = "boleto:<id>", with(id = id.to_lowercase()), once = ttl, on_interrupted = "refuse", manager = locks, ignore(bank, id, ttl))]
+#[distributed_lock(key = "boleto:<id>", with(id = id.to_lowercase()), once = ttl, on_interrupted = "refuse", manager = locks, ignore(bank, id, ttl), allow(expiring_mark))]
 async fn pay(
     locks: &LockManager,
     bank: &Bank,

@@ -61,7 +61,7 @@ on_each_driver! {
     }
 
     async fn a_decline_is_stored_if_an_inner_transaction_has_committed(bank: Bank) {
-        #[lockruntime::distributed_lock(key = "<bank.key>:outer", once = "1h", on_interrupted = "refuse", ignore(bank))]
+        #[lockruntime::distributed_lock(key = "<bank.key>:outer", once = "1h", on_interrupted = "refuse", ignore(bank), allow(expiring_mark))]
         async fn decline(bank: &Bank) -> Result<StatusCode, LockError> {
             let debit = bank.locks.lock(&bank.key).transaction(&bank.db, async |tx| tx.book(&bank.key).await);
             debit.await?.unwrap();

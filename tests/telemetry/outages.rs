@@ -393,7 +393,7 @@ async fn a_stored_mark_is_no_failure_of_the_backend() {
         key = "outage-mark",
         once = "1h",
         on_interrupted = "refuse",
-        allow(effect_in_helper)
+        allow(effect_in_helper, expiring_mark)
     )]
     async fn hang() -> Result<(), LockError> {
         std::future::pending().await

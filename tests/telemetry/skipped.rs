@@ -34,7 +34,7 @@ async fn plain(key: &str) -> Option<()> {
 
 #[tokio::test]
 async fn an_error_from_one_calls_key_or_arguments_is_logged_each_time() {
-    #[distributed_lock(key = "<key>", mode = "skip", once = "1h", on_interrupted = "refuse", fingerprint = cents, allow(effect_in_helper))]
+    #[distributed_lock(key = "<key>", mode = "skip", once = "1h", on_interrupted = "refuse", fingerprint = cents, allow(effect_in_helper, expiring_mark))]
     async fn bill(key: &str, cents: u64) {
         if cents == 0 {
             pending::<()>().await;

@@ -131,7 +131,7 @@ async fn a_stored_5xx_leaves_no_mark() {
     assert!(!leaves_a_mark(settings, || ready(502)).await);
 }
 
-#[distributed_lock(key = "failures:charge", once = "1h", on_interrupted = "refuse", fingerprint = is_paid)]
+#[distributed_lock(key = "failures:charge", once = "1h", on_interrupted = "refuse", fingerprint = is_paid, allow(expiring_mark))]
 async fn charge(is_paid: bool) -> Result<(), StatusCode> {
     let effect = start_effect();
     if is_paid {

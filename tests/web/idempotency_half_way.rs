@@ -30,7 +30,8 @@ struct Shop {
     key = "shop:charge",
     once = "24h",
     on_interrupted = "refuse",
-    ignore(shop)
+    ignore(shop),
+    allow(expiring_mark)
 )]
 async fn charge_once(shop: &Shop) -> Result<(), LockError> {
     start_effect();

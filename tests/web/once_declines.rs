@@ -101,7 +101,13 @@ async fn a_strangers_403_before_any_effect_does_not_lock_the_owner_out() {
 }
 
 /// Takes its own effect back, does the `work`, and declines.
-#[distributed_lock(key = "pay", once = "1h", on_interrupted = "refuse", ignore(work))]
+#[distributed_lock(
+    key = "pay",
+    once = "1h",
+    on_interrupted = "refuse",
+    ignore(work),
+    allow(expiring_mark)
+)]
 async fn decline_after(work: impl Future<Output = ()>) -> Result<StatusCode, LockError> {
     start_effect().did_not_happen();
     work.await;
@@ -132,7 +138,7 @@ async fn a_function_that_need_not_declare_its_work_stores_its_error_status() {
         key = "pay",
         once = "1h",
         on_interrupted = "refuse",
-        allow(effect_in_helper)
+        allow(effect_in_helper, expiring_mark)
     )]
     async fn has_helper() -> Result<StatusCode, LockError> {
         Ok(DECLINED)
@@ -147,7 +153,8 @@ async fn an_inner_effect_counts_as_work_unless_it_was_taken_back() {
         key = "fee",
         once = "1h",
         on_interrupted = "refuse",
-        fingerprint = false
+        fingerprint = false,
+        allow(expiring_mark)
     )]
     async fn charge_fee(pays: bool, succeeds: bool) -> anyhow::Result<()> {
         let effect = start_effect();
@@ -220,7 +227,13 @@ async fn a_decline_keeps_the_mark_of_an_earlier_attempt() {
 async fn a_response_that_is_dropped_while_its_body_is_read_follows_the_same_rule() {
     static RESPONDED: Notify = Notify::const_new();
 
-    #[distributed_lock(key = "pay", once = "1h", on_interrupted = "refuse", ignore(pays))]
+    #[distributed_lock(
+        key = "pay",
+        once = "1h",
+        on_interrupted = "refuse",
+        ignore(pays),
+        allow(expiring_mark)
+    )]
     async fn pay(pays: bool) -> Result<Response, LockError> {
         if pays {
             start_effect();

@@ -11,7 +11,12 @@ use tokio::sync::Notify;
 
 #[tokio::test]
 async fn a_refusal_after_an_effect_leaves_a_mark() {
-    #[distributed_lock(key = "refusal", once = "1h", on_interrupted = "refuse")]
+    #[distributed_lock(
+        key = "refusal",
+        once = "1h",
+        on_interrupted = "refuse",
+        allow(expiring_mark)
+    )]
     async fn pay() -> StatusCode {
         start_effect();
         StatusCode::PAYMENT_REQUIRED

@@ -21,7 +21,7 @@ impl Payments {
         self.charge(id, &lock).await
     }
 
-    #[distributed_lock(key = "boleto:<id>", once = "24h", on_interrupted = "refuse", guard = lock, allow(effect_in_helper))]
+    #[distributed_lock(key = "boleto:<id>", once = "24h", on_interrupted = "refuse", guard = lock, allow(effect_in_helper, expiring_mark))]
     async fn pay_at_most_once(&self, id: u64) -> Result<String, LockError> {
         self.charge(id, &lock).await
     }

@@ -161,6 +161,11 @@ fn check_transaction(args: &Args, errors: &mut Vec<Error>) {
 /// Reports what a function with `once` can't have.
 fn check_once(args: &Args, errors: &mut Vec<Error>) {
     let Some(once) = args.span(Argument::Once) else {
+        let ttl = if args.refuses_if_interrupted {
+            "forever"
+        } else {
+            "24h"
+        };
         for (name, what) in [
             (
                 Argument::Fingerprint,
@@ -177,7 +182,7 @@ fn check_once(args: &Args, errors: &mut Vec<Error>) {
             (Argument::FingerprintExtra, "extends a fingerprint"),
             (Argument::ResultName, "names stored results"),
         ] {
-            let message = format!("`{name}` {what}, so it requires `once`: `once = \"24h\"`");
+            let message = format!("`{name}` {what}, so it requires `once`: `once = \"{ttl}\"`");
             errors.extend(args.span(name).map(|span| Error::new(span, message)));
         }
         return;
@@ -235,6 +240,8 @@ fn advise_a_key_for_once(args: &Args) -> String {
             within.unwrap_or_else(|| ", on_interrupted = \"refuse\"".to_owned()),
         )
     };
+    let has_transaction = args.transaction.is_some() || args.within.is_some();
+    let ttl = if has_transaction { "24h" } else { "forever" };
     let manager = if args.has(Argument::Manager) {
         ", with the same `manager`"
     } else {
@@ -243,7 +250,7 @@ fn advise_a_key_for_once(args: &Args) -> String {
     format!(
         "`once` requires a single key that identifies the user and the request; keep these \
          keys here, and move `once` to {place}: `#[distributed_lock(key = \
-         \"transfer:<user>:<id>\", once = \"24h\", fingerprint = (&from, &to, \
+         \"transfer:<user>:<id>\", once = \"{ttl}\", fingerprint = (&from, &to, \
          &amount){within})]`{manager}"
     )
 }

@@ -20,7 +20,7 @@ pub(super) fn check(args: &Args, body: &TokenStream) -> Option<Mistake> {
             effect?,
             "`start_effect` protects nothing here, because `within` leaves no mark: after a crash \
              or a rollback, a retry repeats the effect. Move that work into its own function with \
-             `once` and `on_interrupted = \"refuse\"`, and without `within`",
+             `once = \"forever\"` and `on_interrupted = \"refuse\"`, and without `within`",
         ));
     }
     let once = args.span(Argument::Once)?;
@@ -30,12 +30,12 @@ pub(super) fn check(args: &Args, body: &TokenStream) -> Option<Mistake> {
         None => Some(Mistake::new(
             once,
             "`once` needs `on_interrupted`, because after a crash, a deploy or a timeout, nobody \
-             knows whether the work was done. Write `on_interrupted = \"refuse\"` for work that \
-             must never repeat, such as a payment, and call `lockruntime::start_effect()` right \
-             before that work. Any `Err` after it then blocks the key, so call the effect's \
-             `did_not_happen()` where you know that nothing was done, as for a declined card. \
-             Write `on_interrupted = \"run\"` for work that is safe to repeat, or that checks \
-             `was_interrupted`",
+             knows whether the work was done. Write `once = \"forever\", on_interrupted = \
+             \"refuse\"` for work that must never repeat, such as a payment, and call \
+             `lockruntime::start_effect()` right before that work. Any `Err` after it then blocks \
+             the key, so call the effect's `did_not_happen()` where you know that nothing was \
+             done, as for a declined card. Write `on_interrupted = \"run\"` for work that is \
+             safe to repeat, or that checks `was_interrupted`",
         )),
         Some(at)
             if args.refuses_if_interrupted
@@ -55,6 +55,25 @@ pub(super) fn check(args: &Args, body: &TokenStream) -> Option<Mistake> {
         }
         Some(_) => None,
     }
+}
+
+/// A mark ends with the TTL of `once`, and so does the refusal.
+pub(super) fn check_ttl(args: &Args) -> Option<Mistake> {
+    // `within` excludes `on_interrupted`, which is already reported.
+    if !args.refuses_if_interrupted || args.has(Argument::Within) {
+        return None;
+    }
+    if args.once.as_ref()?.is_forever() {
+        return None;
+    }
+    Some(Mistake::unless(
+        "no retry can come that late, or to keep the current behaviour",
+        Check::ExpiringMark,
+        args.span(Argument::Once)?,
+        "\"refuse\" only lasts for this TTL: when the mark of an interrupted attempt ends, a \
+         client that still retries is charged again, even if you have resolved that mark as done. \
+         Write `once = \"forever\"`, which keeps each result for good",
+    ))
 }
 
 /// The first call of `start_effect`. An import alone starts nothing.
@@ -84,6 +103,38 @@ pub(super) fn find_effect(tokens: TokenStream) -> Option<Span> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_refusal_that_expires_must_be_allowed() {
+        for (arguments, is_reported) in [
+            ("once = '24h', on_interrupted = 'refuse'", true),
+            ("once = '3653d', on_interrupted = 'refuse'", true),
+            ("once = Duration::MAX, on_interrupted = 'refuse'", true),
+            (
+                "once = '1h', on_interrupted = 'refuse', transaction = tx",
+                true,
+            ),
+            (
+                "once = '1h', on_interrupted = 'refuse', allow(effect_in_helper)",
+                true,
+            ),
+            (
+                "once = '1h', on_interrupted = 'refuse', allow(expiring_mark)",
+                false,
+            ),
+            ("once = 'forever', on_interrupted = 'refuse'", false),
+            ("once = '1h', on_interrupted = 'run'", false),
+            ("once = '1h', transaction = tx", false),
+            // These have other errors.
+            ("once = '1y', on_interrupted = 'refuse'", false),
+            ("once = '1h', on_interrupted = 'refuse', within = tx", false),
+        ] {
+            let tokens = arguments.replace('\'', "\"").parse().unwrap();
+            let args = Args::parse(tokens, &mut Vec::new());
+            let error = check_ttl(&args).and_then(|it| it.report(&args.allowed));
+            assert_eq!(error.is_some(), is_reported, "{arguments}");
+        }
+    }
 
     #[test]
     fn a_function_states_its_choice_unless_its_work_rolls_back() {

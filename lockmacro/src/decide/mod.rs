@@ -106,6 +106,7 @@ fn check_body(args: &Args, function: &Function) -> Vec<Error> {
     let below: Vec<Args> = locks_below(function).collect();
     let own = [
         interruptions::check(args, &body),
+        interruptions::check_ttl(args),
         other_macros::check_permissions(args, function),
     ];
     let own = own.into_iter().flatten();

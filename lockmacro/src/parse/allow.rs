@@ -13,6 +13,7 @@ use crate::parse::spelling::listed;
 pub(crate) enum Check {
     EffectInHelper,
     EffectOfCaller,
+    ExpiringMark,
     LiteralText,
     OnceBelow,
     ReleaseBeforeCommit,
@@ -22,9 +23,10 @@ pub(crate) enum Check {
 }
 
 impl Check {
-    const ALL: [Self; 8] = [
+    const ALL: [Self; 9] = [
         Self::EffectInHelper,
         Self::EffectOfCaller,
+        Self::ExpiringMark,
         Self::LiteralText,
         Self::OnceBelow,
         Self::ReleaseBeforeCommit,
@@ -37,6 +39,7 @@ impl Check {
         match self {
             Self::EffectInHelper => "effect_in_helper",
             Self::EffectOfCaller => "effect_of_caller",
+            Self::ExpiringMark => "expiring_mark",
             Self::LiteralText => "literal_text",
             Self::OnceBelow => "once_below",
             Self::ReleaseBeforeCommit => "release_before_commit",

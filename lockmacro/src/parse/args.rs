@@ -343,7 +343,7 @@ mod tests {
     #[test]
     fn the_advice_for_once_with_several_keys_keeps_the_result_in_the_transaction() {
         for (arguments, place, end) in [
-            ("", "on top", "on_interrupted = \"refuse\")]`"),
+            ("", "once = \"forever\"", "on_interrupted = \"refuse\")]`"),
             (
                 "within = tx, manager = LOCKS",
                 "on top",
@@ -414,7 +414,15 @@ mod tests {
                 "once = \"24h\", key = [\"a\", \"b\"]",
                 "requires a single key",
             ),
-            ("on_interrupted = \"refuse\"", "requires `once`"),
+            (
+                "on_interrupted = \"refuse\"",
+                "requires `once`: `once = \"forever\"`",
+            ),
+            ("every = \"2s\"", "`LockManager::every(key, period).run(…)`"),
+            (
+                "fixedRate = 2000",
+                "`LockManager::every(key, period).run(…)`",
+            ),
             ("result_name = \"pay\"", "requires `once`"),
             (
                 "once = \"1h\", on_interrupted = \"refus\"",

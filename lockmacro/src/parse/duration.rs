@@ -24,7 +24,7 @@ const LONGEST_MAX_HOLD: u64 = LONGEST_WAIT;
 /// Ten years with their leap days, as in `lockruntime/src/manager/specs.rs`.
 const LONGEST_TTL: u64 = 3_653 * 24 * 3_600_000;
 /// 100 years, the TTL that the runtime takes for "forever".
-const FOREVER: u64 = 36_525 * 24 * 3_600_000;
+pub(super) const FOREVER: u64 = 36_525 * 24 * 3_600_000;
 
 /// Returns milliseconds, or an error message that says what to write. The grammar is that of `humantime`, as in `lockctl`.
 pub(crate) fn parse(text: &str, purpose: Use) -> Result<u64, String> {

@@ -36,6 +36,11 @@ impl Length {
             Self::Millis(_) => None,
         }
     }
+
+    /// Only `"forever"` counts, because the macro can't evaluate an expression.
+    pub(crate) fn is_forever(&self) -> bool {
+        matches!(self, Self::Millis(duration::FOREVER))
+    }
 }
 
 /// A value from a `macro_rules` fragment is in an invisible group.

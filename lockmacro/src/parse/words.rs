@@ -109,6 +109,16 @@ const OTHERS: &[(Argument, &[&str])] = &[
         ],
     ),
 ];
+/// What schedulers call the period of a job.
+const SCHEDULES: &[&str] = &[
+    "every",
+    "period",
+    "interval",
+    "cron",
+    "schedule",
+    "fixed_rate",
+    "fixed_delay",
+];
 const OTHER_MODES: [(&str, &[&str]); 3] = [
     ("queue", &["wait", "block", "fifo", "mutex", "fair"]),
     (
@@ -138,6 +148,11 @@ pub(crate) fn argument(word: &str) -> Word<Argument> {
              may run the function again. To run some calls without a lock, use `when`"
                 .to_owned(),
         )
+    } else if SCHEDULES.contains(&snake.as_str()) {
+        Word::Wrong(format!(
+            "unknown argument `{word}`; the attribute doesn't schedule calls, so remove it, and \
+             pass the function to `LockManager::every(key, period).run(…)`"
+        ))
     } else if let Some(near) = nearest(word, Argument::NAMES).and_then(Argument::from_name) {
         Word::Meant(
             near,

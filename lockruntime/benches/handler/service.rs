@@ -173,7 +173,8 @@ async fn pay_locked(app: App, Path(id): Path<i64>) -> Result<String, LockError> 
     key = "boleto:<id>",
     once = "24h",
     on_interrupted = "refuse",
-    ignore(app)
+    ignore(app),
+    allow(expiring_mark)
 )]
 async fn pay_once(app: App, Path(id): Path<i64>) -> Result<String, LockError> {
     lockruntime::start_effect();

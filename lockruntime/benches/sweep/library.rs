@@ -27,7 +27,7 @@ locked!(plain(job));
 locked!(reject(job), mode = "reject");
 locked!(wait(job), wait = "2s");
 locked!(unrenewed(job), watchdog = false);
-locked!(at_most_once(job) { lockruntime::start_effect(); }, once = "24h", on_interrupted = "refuse", fingerprint = job.id);
+locked!(at_most_once(job) { lockruntime::start_effect(); }, once = "forever", on_interrupted = "refuse", fingerprint = job.id);
 
 pub(crate) async fn run(
     locks: &LockManager,

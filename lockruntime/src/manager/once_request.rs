@@ -202,6 +202,8 @@ impl<'a, Choice> OnceRequest<'a, Choice> {
     ///
     /// With [`OnInterrupted::Refuse`], **call [`start_effect`](crate::start_effect) before the work
     /// that must never repeat**, or an `Err` permits a retry. Only the attribute can check that.
+    /// The refusal ends with the TTL, and a client that still retries is then charged again, so
+    /// give such work the TTL `Duration::MAX`.
     pub fn on_interrupted(mut self, on_interrupted: OnInterrupted) -> OnceRequest<'a> {
         self.options.on_interrupted = Some(on_interrupted);
         OnceRequest {

@@ -23,7 +23,7 @@ const SECOND: Duration = Duration::from_secs(1);
     key = "order",
     once = "24h",
     on_interrupted = "refuse",
-    allow(effect_in_helper),
+    allow(effect_in_helper, expiring_mark),
     ignore(work)
 )]
 async fn checkout(work: impl Future<Output = Done>) -> Done {

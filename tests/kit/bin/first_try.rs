@@ -32,7 +32,12 @@ async fn refund(id: u64) -> Result<(), LockError> {
     Ok(())
 }
 
-#[distributed_lock(key = "charge:<id>", once = "1h", on_interrupted = "refuse")]
+#[distributed_lock(
+    key = "charge:<id>",
+    once = "1h",
+    on_interrupted = "refuse",
+    allow(expiring_mark)
+)]
 async fn charge(id: u64) -> Result<(), LockError> {
     lockruntime::start_effect();
     Ok(())

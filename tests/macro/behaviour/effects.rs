@@ -25,7 +25,7 @@ async fn time_out() -> Outcome {
     key = "<key>",
     once = "24h",
     on_interrupted = "refuse",
-    allow(effect_in_helper),
+    allow(effect_in_helper, expiring_mark),
     ignore(body)
 )]
 async fn refusing(key: &str, body: impl Future<Output = Outcome>) -> Outcome {
@@ -61,7 +61,7 @@ fn an_effect_passes_plain_locks_and_functions_without_a_lock() {
         key = "transfer",
         once = "24h",
         on_interrupted = "refuse",
-        allow(effect_in_helper)
+        allow(effect_in_helper, expiring_mark)
     )]
     #[distributed_lock(key = ["account:1", "account:2"])]
     async fn transfer() -> Outcome {

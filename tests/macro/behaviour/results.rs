@@ -136,7 +136,7 @@ async fn a_later_call_gets_the_same_value_or_none() {
 
 #[tokio::test]
 async fn a_call_without_its_lock_neither_reads_nor_stores() {
-    #[distributed_lock(key = "order", once = "24h", on_interrupted = "refuse", when = locked, allow(effect_in_helper), fingerprint = false)]
+    #[distributed_lock(key = "order", once = "24h", on_interrupted = "refuse", when = locked, allow(effect_in_helper, expiring_mark), fingerprint = false)]
     async fn pay(locked: bool, value: u8) -> Result<u8, LockError> {
         Ok(value)
     }

@@ -120,7 +120,7 @@ mod transfers {
     use super::transfer::{PayError, transfer};
 
     // Begin transfers.md
-    #[distributed_lock(key = "deposit:<user>:<key>", once = "24h", fingerprint = cents, wait = "5s", on_interrupted = "refuse")]
+    #[distributed_lock(key = "deposit:<user>:<key>", once = "forever", fingerprint = cents, wait = "5s", on_interrupted = "refuse")]
     #[distributed_lock(key = "account:<user>", wait = "5s")]
     async fn deposit(user: i64, key: &str, cents: u32) -> Result<i64, PayError> {
         let _effect = lockruntime::start_effect();

@@ -70,7 +70,7 @@ async fn pay_or_repeat(locks: &LockManager, bank: &Bank, id: u64) -> Result<Stri
     Ok(bank.charge(id).await)
 }
 
-#[distributed_lock(key = "boleto:<id>", once = "24h", on_interrupted = "refuse", manager = locks, allow(effect_in_helper), ignore(bank))]
+#[distributed_lock(key = "boleto:<id>", once = "24h", on_interrupted = "refuse", manager = locks, allow(effect_in_helper, expiring_mark), ignore(bank))]
 async fn pay_or_refuse(locks: &LockManager, bank: &Bank, id: u64) -> Result<String, LockError> {
     Ok(bank.charge(id).await)
 }

@@ -319,7 +319,8 @@ impl<U, I> IdempotencyKeys<U, I> {
     /// [was interrupted](Self#when-a-handler-is-interrupted). The layer doesn't compile without it.
     ///
     /// Choose [`OnInterrupted::Refuse`] if your handlers must never run twice, and
-    /// [`OnInterrupted::Run`] if they are safe to repeat.
+    /// [`OnInterrupted::Run`] if they are safe to repeat. A refusal ends with the layer's TTL, and
+    /// a client that still retries is then charged again, unless that TTL is `Duration::MAX`.
     #[must_use]
     pub fn on_interrupted(mut self, on_interrupted: OnInterrupted) -> IdempotencyKeys<U> {
         self.settings.on_interrupted = on_interrupted;

@@ -18,7 +18,7 @@ pub(super) fn call<'a>(
     macro_rules! add_once {
         ($lock:ident, $($arguments:tt)*) => {
             if lock.refuses {
-                add_max_hold!($lock, once = ms($lock.once.unwrap()), fingerprint = false, on_interrupted = "refuse", allow(effect_in_helper), $($arguments)*)
+                add_max_hold!($lock, once = ms($lock.once.unwrap()), fingerprint = false, on_interrupted = "refuse", allow(effect_in_helper, expiring_mark), $($arguments)*)
             } else if lock.once.is_some() {
                 add_max_hold!($lock, once = ms($lock.once.unwrap()), fingerprint = false, on_interrupted = "run", $($arguments)*)
             } else {

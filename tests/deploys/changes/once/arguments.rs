@@ -56,7 +56,7 @@ impl Service {
         max_hold = "5s", watchdog = false,
         once = "7d", on_interrupted = "refuse", fingerprint = order.cents, when = !order.dry_run,
         manager = self.locks.manager(), or_else = name_error,
-        allow(effect_in_helper)
+        allow(effect_in_helper, expiring_mark)
     )]
     #[distributed_lock(
         key = "account:<order.account>", wait = "8s",
@@ -71,7 +71,8 @@ impl Service {
         once = "7d", on_interrupted = "refuse", fingerprint = order.cents, when = !order.dry_run,
         lease = "10s", min_hold = "500ms", release = "background", endless = false,
         reentrant = false, access = "write", on_lost = "cancel", crate = lockruntime,
-        manager = self.locks.manager(), or_else = name_error
+        manager = self.locks.manager(), or_else = name_error,
+        allow(expiring_mark)
     )]
     #[distributed_lock(
         key = "account:<order.account>", wait = "8s",
@@ -89,7 +90,7 @@ impl Service {
         lease = "10s", min_hold = "500ms", release = "background", endless = false,
         reentrant = false, access = "write", on_lost = "cancel", crate = lockruntime,
         manager = self.locks.manager(), or_else = name_error,
-        allow(effect_in_helper)
+        allow(effect_in_helper, expiring_mark)
     )]
     async fn pay_slip(&self, order: Order) -> Outcome {
         self.charge(order).await

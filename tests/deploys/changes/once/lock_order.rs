@@ -12,7 +12,8 @@ use crate::payments::PayError;
     once = "7d",
     on_interrupted = "refuse",
     wait = "8s",
-    ignore(bank)
+    ignore(bank),
+    allow(expiring_mark)
 )]
 async fn charge_once(bank: &Bank, id: u64) -> Result<Receipt, PayError> {
     start_effect();

@@ -7,7 +7,7 @@ use super::ledger;
 // Begin transfers.md
 pub(crate) type PayError = Box<dyn std::error::Error + Send + Sync>;
 
-#[distributed_lock(key = "transfer:<user>:<key>", once = "24h", fingerprint = (to, cents), wait = "5s", on_interrupted = "refuse")]
+#[distributed_lock(key = "transfer:<user>:<key>", once = "forever", fingerprint = (to, cents), wait = "5s", on_interrupted = "refuse")]
 #[distributed_lock(key = ["account:<user>", "account:<to>"], wait = "5s")]
 pub(crate) async fn transfer(user: i64, key: &str, to: i64, cents: u32) -> Result<i64, PayError> {
     if user == to || ledger::balance(user).await? < i64::from(cents) {

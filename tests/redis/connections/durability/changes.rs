@@ -121,7 +121,12 @@ async fn a_sentinel_failover_between_durable_servers_fails_no_call() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_failover_to_a_replica_without_a_file_stops_the_calls_and_logs_why() {
-    #[lockruntime::distributed_lock(key = "promoted:<id>", once = "1h", on_interrupted = "refuse")]
+    #[lockruntime::distributed_lock(
+        key = "promoted:<id>",
+        once = "1h",
+        on_interrupted = "refuse",
+        allow(expiring_mark)
+    )]
     async fn pay_and_log(id: u64) -> Result<u64, lockruntime::LockError> {
         lockruntime::start_effect();
         Ok(id)

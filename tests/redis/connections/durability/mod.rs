@@ -27,7 +27,12 @@ fn manager(url: &str) -> LockManager {
     builder.check_durability(true).build().unwrap()
 }
 
-#[distributed_lock(key = "durable:<id>", once = "1h", on_interrupted = "refuse")]
+#[distributed_lock(
+    key = "durable:<id>",
+    once = "1h",
+    on_interrupted = "refuse",
+    allow(expiring_mark)
+)]
 async fn pay(id: u64) -> Result<u64, LockError> {
     lockruntime::start_effect();
     CHARGES
@@ -36,7 +41,12 @@ async fn pay(id: u64) -> Result<u64, LockError> {
     Ok(id)
 }
 
-#[distributed_lock(key = "logged:<id>", once = "1h", on_interrupted = "refuse")]
+#[distributed_lock(
+    key = "logged:<id>",
+    once = "1h",
+    on_interrupted = "refuse",
+    allow(expiring_mark)
+)]
 async fn pay_and_log(id: u64) -> Result<u64, LockError> {
     lockruntime::start_effect();
     Ok(id)

@@ -27,7 +27,7 @@ impl Payer for Bank {
         Ok(cents + fee)
     }
 
-    #[distributed_lock(key = "boleto:<id>", once = "24h", on_interrupted = "refuse")]
+    #[distributed_lock(key = "boleto:<id>", once = "forever", on_interrupted = "refuse")]
     async fn wildcard(&self, id: u64, _: String) -> Result<u64, LockError> {
         lockruntime::start_effect();
         tokio::spawn(async {});

@@ -8,12 +8,12 @@ async fn unstated(id: u64) -> Result<bool, LockError> {
     Ok(lock.was_interrupted())
 }
 
-#[distributed_lock(key = "boleto:<id>", once = "24h", on_interrupted = "refuse")]
+#[distributed_lock(key = "boleto:<id>", once = "forever", on_interrupted = "refuse")]
 async fn without_effect(id: u64) -> Result<u64, LockError> {
     Ok(id)
 }
 
-#[distributed_lock(key = "boleto:<id>", once = "24h", on_interrupted = "refuse", allow(effect_in_helper))]
+#[distributed_lock(key = "boleto:<id>", once = "forever", on_interrupted = "refuse", allow(effect_in_helper))]
 async fn with_helper(id: u64) -> Result<u64, LockError> {
     Ok(charge(id))
 }
@@ -28,7 +28,7 @@ async fn unknown_check(id: u64) -> Result<u64, LockError> {
     Ok(id)
 }
 
-#[distributed_lock(key = "boleto:<id>", once = "24h", on_interrupted = "refuse")]
+#[distributed_lock(key = "boleto:<id>", once = "forever", on_interrupted = "refuse")]
 async fn spawned(id: u64) -> Result<u64, LockError> {
     let task = async { lockruntime::start_effect(); };
     tokio::spawn(Box::pin(task));

@@ -19,7 +19,7 @@ async fn optional(_tx: Option<&mut PgTransaction>) -> Result<(), LockError> {
     Ok(())
 }
 
-#[distributed_lock(key = "a", once = "1h", on_interrupted = "refuse", ignore(_tx))]
+#[distributed_lock(key = "a", once = "forever", on_interrupted = "refuse", ignore(_tx))]
 async fn refuses(_tx: &mut PgTransaction) -> Result<(), LockError> {
     lockruntime::start_effect();
     Ok(())
