@@ -67,7 +67,14 @@ impl SideConnection {
         let mut probe = Pipeline::new();
         probe.cmd("TIME");
         match self.try_send(&probe, Duration::ZERO).await {
-            Ok(_) => {}
+            Ok(replies) => {
+                // A server at its `maxclients` replies once to whatever comes, and then closes.
+                if let Some(error) = replies.first().and_then(server_error::in_reply)
+                    && !server_error::is_withheld(&error)
+                {
+                    return Err(server_error::failed(&self.endpoint.address, error));
+                }
+            }
             Err(Failed::Other(error)) => return Err(error),
             Err(Failed::Closed(error)) => {
                 return Err(server_error::failed(&self.endpoint.address, error));
@@ -118,6 +125,10 @@ impl SideConnection {
             Ok((connection, _)) => Ok(connection),
             Err(failure) => Err(failure.into_error(&self.endpoint.address)),
         }
+    }
+
+    pub(crate) fn address(&self) -> &str {
+        &self.endpoint.address
     }
 
     /// Whether the user has stated the settings of `fsync` for servers that hide them.
