@@ -73,7 +73,7 @@ groups:
           severity: critical
         annotations:
           summary: Locked calls of {{ $labels.job }} keep failing because of their backend
-          description: "The service's warnings and errors name the cause. Run lockctl doctor."
+          description: "The service's warnings and errors name the cause. Run lockctl doctor. If it says 'has lost its data', payments have stopped until you bring the results back, and run lockctl resume."
           runbook: lockruntime/src/docs/operating.md#calls-fail-for-all-keys
       # It fires 5 minutes after the first failures, even if they have only gone on for a few scrapes.
       - alert: LockRenewalsFail

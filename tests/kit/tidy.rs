@@ -8,6 +8,12 @@ use crate::{RedisServer, logs, timing};
 /// The suffix of the marker key, which shows that a node of a quorum has data. It stays for a month.
 pub const MARKER: &str = ":}:q";
 
+/// Whether this key is a quorum's marker, or the one with which payments notice lost data.
+#[must_use]
+pub fn is_marker(key: &str) -> bool {
+    key.ends_with(MARKER) || key.ends_with(":}:k")
+}
+
 /// Whether this key is the tombstone that `forget` leaves for a while.
 #[must_use]
 pub fn is_tombstone(raw: &Raw, key: &str) -> bool {
@@ -15,11 +21,11 @@ pub fn is_tombstone(raw: &Raw, key: &str) -> bool {
     key.ends_with(":l") && raw.attempt(&["GET", key]).is_ok_and(is_zeros)
 }
 
-/// The locks' keys on a server, except for counters and tombstones, which stay longer on purpose.
+/// The locks' keys on a server, except for counters, markers and tombstones, which stay longer on purpose.
 #[must_use]
 pub fn left_behind(raw: &Raw) -> Vec<String> {
     let mut keys = raw.keys("lib_*");
-    keys.retain(|key| !key.ends_with(":n") && !key.ends_with(MARKER) && !is_tombstone(raw, key));
+    keys.retain(|key| !key.ends_with(":n") && !is_marker(key) && !is_tombstone(raw, key));
     keys
 }
 
@@ -60,7 +66,7 @@ pub async fn end(server: &RedisServer, id: &str, lease: Duration, warnings: usiz
     gone_within(server, expiry(lease)).await;
     let raw = server.raw();
     let mut keys = raw.keys("lib_*");
-    keys.retain(|key| !key.ends_with(MARKER));
+    keys.retain(|key| !is_marker(key));
     for key in keys {
         // a lock that was acquired and released after its call was dropped may be gone by now
         assert!(
@@ -83,7 +89,11 @@ pub async fn end_of_environment(
 ) {
     let limit = expiry(lease);
     let start = std::time::Instant::now();
-    let ours = |raw: &Raw| raw.keys(&format!("lib_*:{environment}:*"));
+    let ours = |raw: &Raw| {
+        let mut keys = raw.keys(&format!("lib_*:{environment}:*"));
+        keys.retain(|key| !is_marker(key));
+        keys
+    };
     for raw in servers {
         loop {
             let mut keys = ours(raw);

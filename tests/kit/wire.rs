@@ -23,6 +23,12 @@ pub fn queue(key: &str) -> String {
     format!("lib_mutex_queue:{{{}}}", record(key))
 }
 
+/// The key that shows whether one Redis has lost its data.
+#[must_use]
+pub fn marker() -> String {
+    queue("") + ":k"
+}
+
 /// Owner and fencing token of a record.
 ///
 /// # Panics

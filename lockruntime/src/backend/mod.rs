@@ -402,6 +402,13 @@ pub trait Backend: fmt::Debug + Send + Sync + 'static {
         Box::pin(std::future::ready(Err(unsupported("listing results"))))
     }
 
+    /// Lets calls that refuse go on after a loss of data, and returns whether one had stopped them.
+    /// Only for backends of this crate.
+    #[doc(hidden)]
+    fn clear_data_loss(&self) -> BoxFuture<Result<bool, BackendError>> {
+        Box::pin(std::future::ready(Ok(false)))
+    }
+
     /// The connections of the callers' own runtimes. Only for backends of this crate.
     #[doc(hidden)]
     fn caller_connections(&self) -> Option<CallerConnections> {

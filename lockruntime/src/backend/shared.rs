@@ -118,6 +118,10 @@ macro_rules! forward {
             (**self).describe_servers()
         }
 
+        fn clear_data_loss(&self) -> BoxFuture<Result<bool, BackendError>> {
+            (**self).clear_data_loss()
+        }
+
         fn export_results(&self, export: Export) -> BoxFuture<Result<Exported, BackendError>> {
             (**self).export_results(export)
         }

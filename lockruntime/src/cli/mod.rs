@@ -17,6 +17,7 @@ mod replace;
 mod resolve;
 mod restore;
 mod results;
+mod resume;
 mod schema;
 mod serve;
 mod show;
@@ -286,6 +287,7 @@ fn act(line: Arguments, screen: &mut Screen<'_>) -> Outcome {
             } => resolve::resolve(&locks, &key, &answer, expires, screen).await,
             Command::Copy(arguments) => copy::copy(&locks, &arguments, screen).await,
             Command::Record(arguments) => record::record(&locks, &arguments, screen).await,
+            Command::Resume => resume::resume(&locks, screen).await,
             Command::Doctor { .. } => doctor::doctor(&locks, database, screen).await,
             Command::Bench { count } => {
                 bench::bench([&locks, &manager(&line.storage)?], count, screen).await

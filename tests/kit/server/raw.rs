@@ -154,6 +154,16 @@ impl Raw {
         redis::Msg::from_owned_value(message.expect("a message arrives")).expect("it is a message")
     }
 
+    /// Deletes all keys but the markers, so that calls with `"refuse"` see no loss of data.
+    pub fn flush_unnoticed(&self) {
+        let script = "local markers = redis.call('KEYS', 'lib_mutex_queue:{*:}:k')
+            local values = {}
+            for place, key in ipairs(markers) do values[place] = redis.call('GET', key) end
+            redis.call('FLUSHALL')
+            for place, key in ipairs(markers) do redis.call('SET', key, values[place], 'EX', 86400) end";
+        self.run::<()>(&["EVAL", script, "0"]);
+    }
+
     /// All keys that match `pattern`.
     #[must_use]
     pub fn keys(&self, pattern: &str) -> Vec<String> {

@@ -581,6 +581,11 @@ impl Backend for RedisBackend {
         Box::pin(async move { shared.describe_servers().await })
     }
 
+    fn clear_data_loss(&self) -> BoxFuture<Result<bool, BackendError>> {
+        let shared = Arc::clone(&self.shared);
+        Box::pin(async move { shared.clear_data_loss().await })
+    }
+
     fn export_results(&self, export: Export) -> BoxFuture<Result<Exported, BackendError>> {
         let shared = Arc::clone(&self.shared);
         Box::pin(async move { shared.export_results(&export).await })

@@ -24,6 +24,7 @@ Examples:
   lockctl resolve --help                           how to record an attempt's outcome
   lockctl copy --from redis://old-host:6379        which results of another Redis are missing
   lockctl record --help                            how to store lost results from a CSV file
+  lockctl resume --help                            how to go on after Redis has lost its data
   lockctl doctor                                   check the backend's configuration
   lockctl sweep --database postgres://host/shop    delete the expired rows of `within`
   lockctl ls --json | jq '.locks[] | select(.waiting > 0)'
@@ -208,6 +209,18 @@ Exit code 3: there is no stored result.")]
     Copy(CopyArguments),
     /// Store a result or a mark of `once` for each row of a CSV file, when no server has them any more
     Record(RecordArguments),
+    /// Let calls with on_interrupted = "refuse" go on, after Redis has lost its data
+    #[command(after_help = "\
+These calls stop when one Redis, or a master of Sentinel, lacks the data under which an instance has
+paid. First bring the results back with `copy` and `record`, by the steps in the manual's page
+Recovery, because after this command a retry whose result is still missing pays again.
+
+Running instances go on within a second, without a restart. The command also covers an instance that
+connects to this server later, unless it has stayed on another server meanwhile. It applies to one
+app and env, and is safe to repeat. On any other backend, it changes nothing.
+
+With --json, `wasStopped` says whether an instance had reported a loss.")]
+    Resume,
     /// Print the SQL that `within`, `transaction` and postgres:// need
     #[command(after_help = "\
 Without a number, the SQL skips the migrations that are already applied, so it is safe to repeat,
@@ -291,6 +304,7 @@ impl Command {
             | Self::Resolve { .. }
             | Self::Copy(_)
             | Self::Record(_)
+            | Self::Resume
             | Self::Schema { .. }
             | Self::Bench { .. }
             | Self::Serve(_)

@@ -207,8 +207,11 @@ fn left_behind(server: &RedisServer) -> Vec<String> {
         .iter()
         .map(|key| format!("left behind: {key}"))
         .collect();
-    let marker = |key: &String| key.ends_with(tidy::MARKER);
-    for key in raw.keys("lib_*").into_iter().filter(|key| !marker(key)) {
+    for key in raw
+        .keys("lib_*")
+        .into_iter()
+        .filter(|key| !tidy::is_marker(key))
+    {
         let left: i64 = raw.run(&["PTTL", &key]);
         if left == -1 || left > 3_601_000 {
             wrong.push(format!("stays too long: {key}"));

@@ -237,3 +237,28 @@ async fn a_pass_is_renewed_without_a_call() {
     timing::pass(std::time::Duration::from_secs(65)).await;
     assert_refused(&locks, 2).await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "takes a minute; ./tests/run --long runs it"]
+async fn a_look_without_an_answer_does_not_extend_a_pass_by_another_minute() {
+    let minute = std::time::Duration::from_secs(60);
+    let server = RedisServer::start_durable();
+    let raw = server.raw();
+    let proxy = Proxy::before(&server.address());
+    let locks = manager(&server.url_at(&proxy.address()));
+    locks.scope(pay(1)).await.unwrap();
+    raw.run::<()>(&["CONFIG", "SET", "maxmemory-policy", "volatile-lru"]);
+    proxy.replace_in_replies("\nloading:0", "\nloading:1");
+    let looks = Arc::new(AtomicU64::new(0));
+    let counted = Arc::clone(&looks);
+    drop(proxy.swallow_requests(move |request| {
+        counted.fetch_add(request.is("INFO").into(), SeqCst);
+        false
+    }));
+    let is_repeated = || looks.load(SeqCst) >= 3;
+    timing::until("the look is repeated", minute * 2, is_repeated).await;
+    proxy.heal();
+    let id = AtomicU64::new(2);
+    let is_refused = || async { locks.scope(pay(id.fetch_add(1, SeqCst))).await.is_err() };
+    timing::until_async("the change is noticed", is_refused).await;
+}

@@ -1,8 +1,10 @@
 //! A call that refuses needs a Redis that keeps its data.
 
 mod changes;
+mod data_loss;
 mod fsync;
 mod grants;
+mod new_connections;
 mod promotions;
 
 use std::sync::atomic::{AtomicU32, Ordering::SeqCst};

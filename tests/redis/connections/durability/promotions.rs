@@ -2,7 +2,7 @@
 
 use lockruntime::LockManager;
 use tests::server::{Raw, Settings};
-use tests::{RedisServer, timing};
+use tests::{RedisServer, timing, wire};
 
 use super::changes::await_connection;
 use super::{DOCTORS_REFUSAL, assert_not_started, await_rewrite, doctor, manager, pay};
@@ -28,6 +28,10 @@ impl Server {
         let raw = master.raw();
         for number in 0..300 {
             raw.run::<()>(&["SET", &format!("other:{number}"), "1"]);
+        }
+        // Without this, the resync would be a loss of data.
+        if let Some(id) = self.raw.run::<Option<String>>(&["GET", &wire::marker()]) {
+            raw.run::<()>(&["SET", &wire::marker(), &id]);
         }
         self.delay_each_key("100000");
         let port = master.port().to_string();

@@ -61,7 +61,7 @@ impl Supervisor {
         } else {
             self.confirm(mark).await?;
         }
-        if pass.connection.was_replaced() {
+        if !self.durability.admit(&pass) {
             return Err(Unconfirmed::OtherMaster);
         }
         Ok(())

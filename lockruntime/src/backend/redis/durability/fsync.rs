@@ -6,8 +6,9 @@
 use std::collections::HashMap;
 use std::time::Duration;
 
-use redis::{FromRedisValue, Pipeline, Value};
+use redis::{FromRedisValue, Pipeline, RedisError, Value};
 
+use crate::backend::BackendError;
 use crate::backend::redis::connect::SideConnection;
 use crate::backend::redis::server_error;
 
@@ -41,16 +42,22 @@ pub(crate) enum Fsync {
 impl Fsync {
     /// Asks the server. `None` if there is no answer.
     pub(crate) async fn read(side: &mut SideConnection) -> Option<Self> {
+        Self::try_read(side).await.ok()
+    }
+
+    /// Like [`read`](Self::read), but says why there is no answer.
+    pub(super) async fn try_read(side: &mut SideConnection) -> Result<Self, BackendError> {
         let mut commands = Pipeline::new();
         // Redis 6.2 only takes one name at a time.
         for (name, _) in SETTINGS {
             commands.cmd("CONFIG").arg("GET").arg(name);
         }
-        let replies = side.send(&commands, Duration::ZERO).await.ok()?;
+        let replies = side.send(&commands, Duration::ZERO).await?;
         Self::decide(&replies.unwrap_or_default(), side.is_fsync_stated())
+            .map_err(|error| server_error::failed(side.address(), error))
     }
 
-    fn decide(replies: &[Value], is_stated: bool) -> Option<Self> {
+    fn decide(replies: &[Value], is_stated: bool) -> Result<Self, RedisError> {
         let mut shown = HashMap::new();
         for reply in replies {
             // Hosts deny this command in many words, so only a known state of the server isn't a denial.
@@ -58,7 +65,7 @@ impl Fsync {
                 && !server_error::is_withheld(&error)
                 && server_error::message(&error).is_some_and(|text| server_error::is_known(&text))
             {
-                return None;
+                return Err(error);
             }
             let settings = HashMap::<String, String>::from_redis_value_ref(reply);
             shown.extend(settings.unwrap_or_default());
@@ -72,7 +79,7 @@ impl Fsync {
                 None => hides_one = true,
             }
         }
-        Some(if !wrong.is_empty() {
+        Ok(if !wrong.is_empty() {
             Self::Later(wrong.join(", "))
         } else if !hides_one {
             Self::Always
@@ -125,7 +132,7 @@ mod tests {
             (["-BUSY a script is running"; 2], [None, None]),
             (["-ERR max number of clients reached"; 2], [None, None]),
         ] {
-            let decide = |is_stated| Fsync::decide(&replies.map(reply), is_stated);
+            let decide = |is_stated| Fsync::decide(&replies.map(reply), is_stated).ok();
             assert_eq!([false, true].map(decide), expected, "{replies:?}");
         }
     }

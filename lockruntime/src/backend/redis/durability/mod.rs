@@ -1,4 +1,5 @@
-//! Finds out from `INFO` and `CONFIG GET` whether a master keeps the results and marks of `once`.
+//! Finds out from `INFO` and `CONFIG GET` whether a master keeps the results and marks of `once`,
+//! and from its [`marker`] whether it still has them.
 //!
 //! Each supervisor has a [`Monitor`], which sends nothing until a call that refuses has started it.
 //!
@@ -9,7 +10,8 @@
 //!    lock, so the calls that got theirs on it still start.
 //! 3. What is known of the file passes on to the next verdict with the same `run_id`, which
 //!    discards a finished file if the server has been a replica in between.
-//! 4. Silence, and a server that is loading, change nothing.
+//! 4. Silence, and a server that is loading, change nothing, and the look is repeated soon. Only if
+//!    `CONFIG GET` keeps failing before its first answer, calls get that failure as their verdict.
 //! 5. A mark is only safe without a confirmation if the URL names one server, that server has no
 //!    replica, and it has granted the lock. A call that is older than the connection may have its
 //!    lock from another server.
@@ -17,7 +19,9 @@
 //!    count as alone if it was promoted, or once any look has seen a replica.
 
 mod confirmations;
+mod data_loss;
 pub(super) mod fsync;
+mod marker;
 mod monitoring;
 pub(super) mod permissions;
 pub(super) mod promotion;
@@ -34,20 +38,26 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use futures_util::future::join;
-use redis::FromRedisValue;
+use futures_util::future::join3;
+use redis::{Cmd, FromRedisValue, RedisResult, Value};
 use tokio::sync::watch;
 
 use super::connect::{Connection, Liveness, SideConnection};
 use super::{info, server_error};
-use crate::backend::BackendError;
+use crate::backend::{BackendError, BackendErrorKind};
+use crate::health::Finding;
 use crate::os::clock::{self, Moment};
+use crate::telemetry::{self, Event};
 use fsync::Fsync;
+use marker::{Marker, Sighting};
 use verdict::{Earlier, Verdict};
 
 const REPLY_LIMIT: Duration = Duration::from_secs(1);
 /// A late reply still counts, or a server whose `INFO` is always slow would never get a verdict.
 const LATE_REPLY_LIMIT: Duration = Duration::from_secs(10);
+/// For this long, calls wait for a second connection that fails. The next look still falls within
+/// the two seconds that a queued call gives its check, so the first call learns the cause.
+const SIDE_FAILURE_GRACE: Duration = Duration::from_millis(1_400);
 const PAUSE_AFTER_PASS: Duration = Duration::from_secs(60);
 /// Calls fail meanwhile, so a corrected server must be noticed soon.
 const PAUSE_WITHOUT_PASS: Duration = Duration::from_millis(500);
@@ -64,6 +74,8 @@ pub(super) struct Monitor {
     may_wait: OnceLock<bool>,
     /// Invariant 6.
     expects_replicas: AtomicBool,
+    /// Only a server that has all keys has one.
+    marker: OnceLock<Marker>,
 }
 
 /// What the looks at the server of one connection share.
@@ -76,8 +88,12 @@ pub(super) struct Looks<'a> {
     side: SideConnection,
     /// The latest answer to `CONFIG GET`, and its time.
     fsync: Option<(Fsync, Moment)>,
+    /// Why there has been no such answer for [`SIDE_FAILURE_GRACE`].
+    side_failure: Option<BackendError>,
     /// Whether the next look comes soon, and repeats `CONFIG GET`.
     asks_again_soon: bool,
+    /// Whether the log has the problem that the last look found with the marker.
+    has_reported_marker: bool,
 }
 
 impl<'a> Looks<'a> {
@@ -88,7 +104,9 @@ impl<'a> Looks<'a> {
             is_in_url,
             side: SideConnection::beside(connection),
             fsync: None,
+            side_failure: None,
             asks_again_soon: false,
+            has_reported_marker: false,
         }
     }
 
@@ -100,9 +118,28 @@ impl<'a> Looks<'a> {
         {
             return;
         }
-        if let Some(fsync) = Fsync::read(&mut self.side).await {
-            self.fsync = Some((fsync, clock::now()));
+        let answer = Fsync::try_read(&mut self.side).await;
+        let now = clock::now();
+        let is_overdue = self.fsync.is_none() && now.since(self.since) > SIDE_FAILURE_GRACE;
+        self.side_failure = None;
+        match answer {
+            Ok(fsync) => self.fsync = Some((fsync, now)),
+            Err(error) if is_overdue => self.side_failure = Some(explain_side_failure(&error)),
+            Err(_) => {}
         }
+    }
+
+    /// Logs a problem with the marker once, because a process without calls would say nothing.
+    fn report_marker(&mut self, problem: Option<&BackendError>) {
+        if let Some(problem) = problem
+            && !self.has_reported_marker
+        {
+            telemetry::emit(&Event::Found {
+                address: self.connection.address(),
+                finding: &Finding::other(problem.to_string()),
+            });
+        }
+        self.has_reported_marker = problem.is_some();
     }
 
     /// Closes the side connection before a long pause.
@@ -115,17 +152,18 @@ impl<'a> Looks<'a> {
 
 /// The server of this connection has passed.
 pub(super) struct Pass {
-    pub(super) connection: Arc<Liveness>,
+    connection: Arc<Liveness>,
     /// The URL names this server, and it has no replica.
     pub(super) is_alone: bool,
+    marker: Option<Sighting>,
 }
 
-/// The latest reply to `INFO` that gave a verdict.
+/// The latest look that gave a verdict.
 struct Look {
     connection: Arc<Liveness>,
-    address: String,
-    verdict: Verdict,
-    passes: bool,
+    /// The error for calls, unless the server has passed.
+    problem: Option<BackendError>,
+    marker: Option<Sighting>,
     /// Invariant 5.
     is_alone: bool,
     since: Moment,
@@ -138,9 +176,18 @@ impl Look {
     fn is_current(&self) -> bool {
         !self.connection.was_replaced()
     }
+
+    fn is_pass(&self) -> bool {
+        self.is_current() && self.problem.is_none()
+    }
 }
 
 impl Monitor {
+    /// Makes each look compare the marker of the locks whose records start with `prefix`.
+    pub(super) fn use_marker(&self, prefix: &str) {
+        self.marker.get_or_init(|| Marker::new(prefix));
+    }
+
     pub(super) fn start(&self) {
         self.is_started
             .send_if_modified(|is_started| !std::mem::replace(is_started, true));
@@ -152,24 +199,39 @@ impl Monitor {
     }
 
     pub(super) fn has_pass(&self) -> bool {
-        let latest = self.latest.borrow();
-        (latest.as_ref()).is_some_and(|look| look.is_current() && look.passes)
+        self.latest.borrow().as_ref().is_some_and(Look::is_pass)
     }
 
     pub(super) fn pass(&self) -> Option<Pass> {
         let latest = self.latest.borrow();
-        let look = (latest.as_ref()).filter(|look| look.is_current() && look.passes)?;
+        let look = latest.as_ref().filter(|look| look.is_pass())?;
         Some(Pass {
             connection: Arc::clone(&look.connection),
             is_alone: look.is_alone,
+            marker: look.marker.clone(),
         })
     }
 
-    /// Invariant 5, for a call that started at `since`.
+    /// Returns whether a payment may start whose mark was confirmed after `pass`, and then
+    /// remembers its marker. Call this on the looks' thread, so that none can come in between.
+    pub(super) fn admit(&self, pass: &Pass) -> bool {
+        if pass.connection.was_replaced() {
+            return false;
+        }
+        if let Some((marker, sighting)) = self.marker.get().zip(pass.marker.as_ref()) {
+            marker.remember(sighting);
+        }
+        true
+    }
+
+    /// Invariant 5, for a call that started at `since`. The first payment under a marker has to go
+    /// through [`admit`](Self::admit).
     pub(super) fn is_safe_at_once(&self, since: Moment) -> bool {
         let latest = self.latest.borrow();
-        (latest.as_ref()).is_some_and(|look| {
-            look.is_current() && look.passes && look.is_alone && since > look.since
+        latest.as_ref().is_some_and(|look| {
+            let marker = self.marker.get().zip(look.marker.as_ref());
+            let is_remembered = marker.is_none_or(|(marker, seen)| marker.remembers(seen));
+            look.is_pass() && look.is_alone && since > look.since && is_remembered
         })
     }
 
@@ -180,7 +242,7 @@ impl Monitor {
             if let Some(look) = &*latest.borrow_and_update()
                 && look.is_current()
             {
-                return look.verdict.to_result(&look.address);
+                return look.problem.as_ref().map_or(Ok(()), |it| Err(it.again()));
             }
             // This can't fail while the sender is borrowed.
             let _ = latest.changed().await;
@@ -193,18 +255,21 @@ impl Monitor {
         looks.asks_again_soon = false;
         match connection.confirm_strict_proxy().await {
             Some(true) => {
-                self.record(looks, "");
+                self.record(looks, "", Ok(None));
                 return PAUSE_BEHIND_STRICT_PROXY;
             }
             Some(false) => {
-                if let (Some(text), ()) = join(read_info(connection), looks.renew_fsync()).await {
-                    self.record(looks, &text);
+                if self.look(looks).await && self.has_pass() {
+                    return PAUSE_AFTER_PASS;
                 }
             }
-            None => {}
-        }
-        if self.has_pass() {
-            return PAUSE_AFTER_PASS;
+            // That trial needs a new connection too, and doesn't say why it got none.
+            None => {
+                looks.renew_fsync().await;
+                if let Some(failure) = looks.side_failure.take() {
+                    self.record(looks, "", Err(failure));
+                }
+            }
         }
         looks.asks_again_soon = (looks.fsync.as_ref()).is_some_and(|(it, _)| !it.was_denied());
         PAUSE_WITHOUT_PASS
@@ -219,20 +284,51 @@ impl Monitor {
         Some(*self.may_wait.get_or_init(|| may_wait))
     }
 
-    fn record(&self, looks: &Looks<'_>, text: &str) {
+    /// Sends the questions at once, and returns whether their answers gave a verdict.
+    async fn look(&self, looks: &mut Looks<'_>) -> bool {
+        let connection = looks.connection;
+        let comparison = async {
+            match self.marker.get() {
+                Some(marker) => Some(marker.compare(connection).await?.map(Some)),
+                None => Some(Ok(None)),
+            }
+        };
+        let answers = join3(read_info(connection), comparison, looks.renew_fsync());
+        let (Some(text), Some(marker), ()) = answers.await else {
+            return false;
+        };
+        looks.report_marker(marker.as_ref().err());
+        self.record(looks, &text, marker)
+    }
+
+    /// Returns whether there is a verdict. An error in `marker` becomes that verdict, whatever the
+    /// reply to `INFO` in `text` says.
+    fn record(
+        &self,
+        looks: &Looks<'_>,
+        text: &str,
+        marker: Result<Option<Sighting>, BackendError>,
+    ) -> bool {
         let connection = looks.connection;
         let run_id = info::field(text, "run_id");
         let known = (self.latest.borrow().as_ref()).and_then(|look| look.known_file.clone());
         // Invariant 3.
         let of_this_run = known.as_ref().filter(|(id, _)| Some(&**id) == run_id);
         let Some(mut verdict) = Verdict::read(text, of_this_run.map(|(_, earlier)| earlier)) else {
-            return;
+            return false;
         };
         verdict.fsync = looks.fsync.as_ref().map(|(fsync, _)| fsync.clone());
-        // Invariant 4.
-        if verdict.fsync.is_none() && verdict.passes_info() {
-            return;
-        }
+        let (marker, problem) = match marker {
+            Err(problem) => (None, Some(problem)),
+            // Invariant 4.
+            Ok(_) if verdict.fsync.is_none() && verdict.passes_info() => {
+                let Some(failure) = &looks.side_failure else {
+                    return false;
+                };
+                (None, Some(failure.again()))
+            }
+            Ok(marker) => (marker, verdict.to_result(connection.address()).err()),
+        };
         let earlier = verdict.file.map(|file| Earlier {
             file,
             replication_id: info::field(text, "master_replid").map(str::to_owned),
@@ -246,27 +342,41 @@ impl Monitor {
             && !self.expects_replicas.load(Ordering::Relaxed);
         self.latest.send_replace(Some(Look {
             connection: Arc::clone(&connection.liveness),
-            address: connection.address().to_owned(),
             known_file: run_id.map(str::to_owned).zip(earlier).or(known),
-            passes: verdict.passes(),
+            problem,
+            marker,
             is_alone,
             since: looks.since,
-            verdict,
         }));
+        true
     }
+}
+
+/// Even a wrong password is `NotReady`, because `Permission` gives a status 500, which a layer with
+/// `store_if` may store for good.
+fn explain_side_failure(error: &BackendError) -> BackendError {
+    let message = format!(
+        "a call with on_interrupted = \"refuse\" needs a second connection to check that Redis \
+         keeps its data, so its function didn't start: {}",
+        error.without_key()
+    );
+    BackendError::new(BackendErrorKind::NotReady, message)
 }
 
 /// The text is empty if the server refuses the command, and `None` if there is no answer.
 async fn read_info(connection: &Connection) -> Option<String> {
-    let command = redis::cmd("INFO");
-    let mut call = pin!(connection.send(&command));
-    let reply = match connection.within(REPLY_LIMIT, &mut call).await {
-        Some(reply) => reply,
-        None => connection.await_late_reply(LATE_REPLY_LIMIT, call).await?,
-    };
-    match reply {
+    match ask(connection, &redis::cmd("INFO")).await? {
         Ok(text) => String::from_redis_value(text).ok(),
         Err(error) if server_error::is_withheld(&error) => Some(String::new()),
         Err(_) => None,
+    }
+}
+
+/// Sends one question of a look. `None` if there is no reply.
+async fn ask(connection: &Connection, command: &Cmd) -> Option<RedisResult<Value>> {
+    let mut call = pin!(connection.send(command));
+    match connection.within(REPLY_LIMIT, &mut call).await {
+        Some(reply) => Some(reply),
+        None => connection.await_late_reply(LATE_REPLY_LIMIT, call).await,
     }
 }

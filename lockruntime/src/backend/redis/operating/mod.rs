@@ -94,6 +94,8 @@ impl RedisShared {
         for failed in join_all(trials).await.into_iter().filter_map(Result::err) {
             health.findings.push(trial::finding(failed)?);
         }
+        let loss = self.find_data_loss().await;
+        health.findings.extend(loss.map(Finding::other));
         Ok(health)
     }
 
@@ -153,6 +155,9 @@ impl RedisShared {
                     let supervisor = self.topology.single();
                     for problem in supervisor.iter().flat_map(|it| it.list_sentinel_problems()) {
                         info.add("sentinels", CheckState::Warning, problem);
+                    }
+                    if let Some(loss) = self.find_data_loss().await {
+                        info.add("data", CheckState::Warning, loss);
                     }
                     match self.try_lock(&connection).await {
                         Ok(()) => info.add(
