@@ -8,7 +8,7 @@ use std::time::Duration;
 use crate::backend::{BoxFuture, Holder};
 use crate::error::{BackendError, LockError, LossReason};
 use crate::key::LockKey;
-use crate::options::{Mode, OnLost, Sharing};
+use crate::options::{Mode, OnInterrupted, OnLost, Sharing};
 use crate::stored::{AttemptEnd, CallKind, Mismatch, OnceCall};
 
 #[derive(Clone, Debug)]
@@ -98,6 +98,12 @@ impl CallSpec {
     /// `endless`, and log their own lines.
     pub(crate) fn warns_at_limit(&self) -> bool {
         (self.max_hold.is_some() || !self.watchdog) && !self.holder.endless
+    }
+
+    /// Whether the call has `on_interrupted = "refuse"`, and so relies on its mark.
+    pub(crate) fn refuses_after_interruption(&self) -> bool {
+        let refuses = |call: &OnceCall| call.options.on_interrupted == Some(OnInterrupted::Refuse);
+        self.once.as_deref().is_some_and(refuses)
     }
 
     /// Whether an interrupted attempt leaves a mark, and that is worth a warning.

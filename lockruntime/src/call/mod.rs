@@ -1,8 +1,7 @@
 //! One locked call: it takes its locks, runs its function under them, and releases them. Start with [`run`].
 
-pub(crate) mod durability;
+pub(crate) mod admission;
 mod entered;
-mod lock_key;
 pub(crate) mod nesting;
 pub(crate) mod once;
 pub(crate) mod run;

@@ -23,9 +23,8 @@ use std::task::{Context, Poll, ready};
 
 use futures_util::future::{FutureExt, join};
 
-use super::lock_key::lock_key;
-use super::{CallSpecs, Entered, durability, several};
-use crate::acquisition::CallSpec;
+use super::admission::admit;
+use super::{CallSpecs, Entered, run_to_end, several};
 use crate::call::nesting::{self, ChainEntry, NewEntry};
 use crate::error::{LockError, LossReason};
 use crate::guard::{KeyHold, LockGuard};
@@ -467,12 +466,13 @@ pub(crate) async fn enter(watchdog: &Watchdog, specs: CallSpecs) -> Result<Enter
     let (lock, guard, permits, nested_spec) = match nesting::holder(watchdog, &spec.record) {
         Some(outer) => {
             let (permit, key) = outer.enter(&spec, &[]).await?;
+            run_to_end::note_lock(watchdog);
             let lock = crate::guard::HeldLock::new(key, watchdog.downgrade());
             (lock, None, vec![permit], Some(spec))
         }
         None => {
             spec.stoppable = true;
-            let guard = acquire(watchdog, spec).await?;
+            let guard = admit(watchdog, spec).await?;
             (guard.held_lock(), Some(guard), Vec::new(), None)
         }
     };
@@ -486,19 +486,4 @@ pub(crate) async fn enter(watchdog: &Watchdog, specs: CallSpecs) -> Result<Enter
         permits,
         nested_spec,
     })
-}
-
-/// Acquires one lock, whatever the call chain holds.
-pub(crate) async fn acquire(
-    watchdog: &Watchdog,
-    mut spec: Box<CallSpec>,
-) -> Result<LockGuard, LockError> {
-    let is_checked = durability::is_needed(&spec);
-    let find_commit = spec.find_commit.take();
-    let mut guard = lock_key(watchdog, spec).await?;
-    if is_checked && !durability::is_proven(watchdog, &guard) {
-        guard = Box::pin(durability::admit(watchdog, guard, find_commit)).await?;
-    }
-    guard.start_work();
-    Ok(guard)
 }

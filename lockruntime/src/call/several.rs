@@ -21,9 +21,9 @@ use futures_util::stream::{FuturesUnordered, StreamExt};
 
 use crate::acquisition::{CallSpec, Input};
 use crate::backend::BoxFuture;
-use crate::call::Entered;
-use crate::call::lock_key::lock_key;
+use crate::call::admission::{self, lock_key};
 use crate::call::nesting::{self, ChainEntry, NestedPermit, NewEntry};
+use crate::call::{Entered, run_to_end};
 use crate::error::{BackendError, BackendErrorKind, LockError};
 use crate::guard::{HeldLock, KeyHold, LockGuard};
 use crate::key::LockKey;
@@ -239,7 +239,9 @@ async fn take(
         {
             return Err(give_up(taken, error, wait).await);
         }
-        guard.start_work();
+        admission::start(watchdog, guard)?;
+    } else {
+        run_to_end::note_lock(watchdog);
     }
     Ok(taken)
 }

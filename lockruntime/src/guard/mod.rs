@@ -10,7 +10,7 @@ use std::time::Duration;
 pub use held_lock::HeldLock;
 pub(crate) use key_hold::KeyHold;
 
-use crate::acquisition::{Acquisition, Input};
+use crate::acquisition::{Acquisition, CallSpec, Input};
 use crate::error::{LockError, LossReason};
 use crate::key::LockKey;
 use crate::os::blocking::block_on;
@@ -98,6 +98,11 @@ impl LockGuard {
     pub(crate) fn arranged(mut self, lock: HeldLock) -> Self {
         self.lock = lock;
         self
+    }
+
+    /// The options of the first key.
+    pub(crate) fn spec(&self) -> &CallSpec {
+        &self.lock.first().acquisition.spec
     }
 
     /// The work under the lock starts: `max_hold` and `min_hold` count from now on.

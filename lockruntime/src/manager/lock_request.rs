@@ -6,7 +6,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::call::{CallSpecs, nesting, run, run_to_end, several};
+use crate::call::{CallSpecs, admission, nesting, run, several};
 use crate::error::LockError;
 use crate::guard::LockGuard;
 use crate::key::LockKey;
@@ -600,15 +600,13 @@ impl<'a> LockRequest<'a> {
         {
             return Err(self.site.report(spec.self_deadlock(outer.sharing)));
         }
-        let acquired = run::acquire(self.manager.watchdog(), spec).await;
+        let acquired = admission::admit(self.manager.watchdog(), spec).await;
         self.note_outcome(acquired)
     }
 
-    /// Tells the functions and the handler around this request whether it has got its guard.
+    /// Tells the functions around this request if it hasn't got its guard.
     fn note_outcome(&self, acquired: Result<LockGuard, LockError>) -> Result<LockGuard, LockError> {
-        let guard = acquired.map_err(|error| nesting::failed(self.site.report(error)))?;
-        run_to_end::note_lock(self.manager.watchdog());
-        Ok(guard)
+        acquired.map_err(|error| nesting::failed(self.site.report(error)))
     }
 
     pub(super) fn specs(&self, mode: Mode) -> Result<CallSpecs, LockError> {

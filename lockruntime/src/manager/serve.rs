@@ -95,9 +95,6 @@ impl LockManager {
     /// * Its `shutdown` can return before a handler has committed if the client is still connected,
     ///   or if the handler calls `run_to_end` itself. So give `serve` a budget that covers the
     ///   whole handler.
-    /// * A handler can stop halfway. If it gets its first lock from the second manager just as the
-    ///   drain ends, `serve` may not count it as started. Its first locked function then runs, but
-    ///   its next lock fails with `ShuttingDown`.
     ///
     /// # Cancel safety
     ///

@@ -194,7 +194,7 @@ impl<D: Driver> Locked<D> {
         first.map_or(Ok(()), transaction::check)?;
         if let CallSpecs::One(spec) = &mut self.specs {
             spec.is_transaction = true;
-            if crate::call::durability::is_needed(spec) {
+            if spec.refuses_after_interruption() {
                 spec.find_commit = Some(self.database.build_commit_lookup(&spec.record));
             }
         }

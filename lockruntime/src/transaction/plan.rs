@@ -6,7 +6,7 @@ use super::Database;
 use super::driver::Driver;
 use super::fenced::{Decision, FencedTransaction, Returned};
 use super::outcome::{Progress, TxOutcome};
-use crate::call::durability;
+use crate::call::admission::require_safe_mark;
 use crate::call::nesting;
 use crate::call::once::{self, Format};
 use crate::error::LockError;
@@ -84,7 +84,7 @@ impl<R> Plan<R> {
         // This comes after the rows are read, so that a committed result wins over the mark of an interrupted attempt.
         let begin = || {
             if once.is_some() {
-                durability::require(lock)?;
+                require_safe_mark(lock)?;
             }
             mark = once.cloned().map(once::Attempt::begin).transpose()?;
             Ok(())

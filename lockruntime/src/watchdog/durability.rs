@@ -4,11 +4,11 @@ use std::sync::{Arc, Mutex, Once};
 use std::time::Duration;
 
 use super::Watchdog;
+use crate::acquisition::Acquisition;
 use crate::backend::{Backend, BackendError, BackendErrorKind, BoxFuture, DurabilityProof};
 use crate::os::clock::{self, Moment};
 use crate::os::mutex::lock;
 use crate::telemetry;
-use crate::token::OwnerToken;
 
 const IN_MEMORY: &str = "LOCK_URL is memory://, but a call has on_interrupted = \"refuse\". Its \
     results are lost when this process exits, and other instances don't see them, so a retry can pay \
@@ -45,10 +45,10 @@ impl Durability {
 }
 
 impl Watchdog {
-    /// Whether this lock's server is known to keep its data, or needs no check.
-    pub(crate) fn is_durable(&self, record: &str) -> bool {
+    /// The latest proof, if it says that this lock's server keeps its data.
+    pub(crate) fn find_proof(&self, record: &str) -> Option<DurabilityProof> {
         let proof = lock(&self.0.durability.0).clone();
-        proof.is_some_and(|proof| proof.0.covers(record))
+        proof.filter(|proof| proof.0.covers(record))
     }
 
     /// Whether a call that started at `since` needs neither a check nor a confirmation.
@@ -57,15 +57,14 @@ impl Watchdog {
         proof.is_some_and(|proof| proof.0.is_safe_at_once(record, since))
     }
 
-    /// After a passed check, waits for at most `limit` until a failover would keep this ticket's mark.
+    /// Waits for at most `limit` until a failover would keep this call's mark.
     pub(crate) async fn confirm_mark(
         &self,
-        record: &Arc<str>,
-        ticket: OwnerToken,
+        proof: &DurabilityProof,
+        call: &Acquisition,
         limit: Duration,
     ) -> Result<(), BackendError> {
-        let proof = lock(&self.0.durability.0).clone();
-        match proof.and_then(|proof| proof.0.confirm_mark(record, ticket, limit)) {
+        match (proof.0).confirm_mark(&call.spec.record, call.ticket, limit) {
             Some(confirmation) => self.call(|_| confirmation).await,
             None => Ok(()),
         }
@@ -76,15 +75,15 @@ impl Watchdog {
         &self,
         record: Arc<str>,
         limit: Duration,
-    ) -> Result<(), BackendError> {
+    ) -> Result<DurabilityProof, BackendError> {
         let check = move |backend: &dyn Backend| -> BoxFuture<_> {
             let check = backend.check_durability(&record);
             let silence = no_answer(&backend.name());
             Box::pin(async move { clock::within(limit, check).await.unwrap_or(Err(silence)) })
         };
         let proof = self.call(check).await?;
-        *lock(&self.0.durability.0) = Some(proof);
-        Ok(())
+        *lock(&self.0.durability.0) = Some(proof.clone());
+        Ok(proof)
     }
 }
 

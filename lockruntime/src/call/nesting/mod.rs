@@ -42,7 +42,6 @@ use tokio::sync::RwLock;
 use tokio::task;
 
 use crate::acquisition::CallSpec;
-use crate::call::run_to_end;
 use crate::error::{LockError, LossReason};
 use crate::guard::{HeldLock, KeyHold};
 use crate::options::{Mode, Sharing};
@@ -116,7 +115,6 @@ impl ChainEntry {
         watchdog: &Watchdog,
         sharing: Sharing,
     ) -> Option<Arc<Self>> {
-        run_to_end::note_lock(watchdog);
         let entry = |new: NewEntry| Self {
             lock: lock.clone(),
             key: new.key,

@@ -8,12 +8,10 @@
 //! ```
 //!
 //! 1. Both checks follow the lock, so that they concern the server that has granted it.
-//! 2. The attempt hasn't begun, so its release removes its mark. The call can thus be dropped at
-//!    any point.
-//! 3. A queued call takes a new ticket for each attempt. That follows a failover which has lost the
+//! 2. A queued call takes a new ticket for each attempt. That follows a failover which has lost the
 //!    lock, obeys a shutdown, and lets the key's other callers have their turns. It first waits for
 //!    the old ticket's release, because it would otherwise be refused by its own mark.
-//! 4. In a transaction, the refusal follows the search for its result, so a replay is never refused.
+//! 3. In a transaction, the refusal follows the search for its result, so a replay is never refused.
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -21,11 +19,11 @@ use std::time::Duration;
 
 use futures_util::future::{self, Either, FutureExt, select};
 
-use super::lock_key::lock_key;
-use crate::acquisition::{Acquisition, CallSpec, FindCommit};
+use super::lock_key;
+use crate::acquisition::{Acquisition, FindCommit};
 use crate::error::{BackendError, BackendErrorKind, LockError};
 use crate::guard::{HeldLock, LockGuard};
-use crate::options::{Mode, OnInterrupted};
+use crate::options::Mode;
 use crate::os::clock::{self, Moment};
 use crate::stored::OnceCall;
 use crate::timing::Timing;
@@ -46,19 +44,14 @@ enum Obstacle {
     Final(BackendError),
 }
 
-pub(crate) fn is_needed(spec: &CallSpec) -> bool {
-    let refuses = |call: &OnceCall| call.options.on_interrupted == Some(OnInterrupted::Refuse);
-    spec.once.as_deref().is_some_and(refuses)
-}
-
-pub(super) fn is_proven(watchdog: &Watchdog, guard: &LockGuard) -> bool {
+pub(super) fn is_safe_at_once(watchdog: &Watchdog, guard: &LockGuard) -> bool {
     let lock = guard.held_lock();
     let acquisition = &lock.first().acquisition;
     watchdog.is_safe_at_once(&acquisition.spec.record, acquisition.since)
 }
 
 /// Waits until the call's mark is safe, and releases the lock if the call is refused.
-pub(super) async fn admit(
+pub(super) async fn make_safe(
     watchdog: &Watchdog,
     mut guard: LockGuard,
     find_commit: Option<FindCommit>,
@@ -80,9 +73,9 @@ pub(super) async fn admit(
             Obstacle::Passing(problem) if may_retry => problem,
             Obstacle::Passing(problem) | Obstacle::Final(problem) => {
                 acquisition.durability_problem.get_or_init(|| problem);
-                // Invariant 4.
+                // Invariant 3.
                 if !spec.is_transaction
-                    && let Err(error) = require(&lock)
+                    && let Err(error) = require_safe_mark(&lock)
                 {
                     // This is awaited, because a program that exits at the error would leave the mark.
                     drop(guard.release().await);
@@ -91,7 +84,7 @@ pub(super) async fn admit(
                 return Ok(guard);
             }
         };
-        // Invariant 3.
+        // Invariant 2.
         drop(guard);
         let Some(left) = await_release(watchdog, acquisition, until).await else {
             acquisition.report_backend_failure(&problem);
@@ -170,13 +163,16 @@ async fn check(
         }
     };
     let steps = async {
-        if !watchdog.is_durable(&spec.record) {
-            let limit = limit_to(reply_timeout / 2, longest);
-            let checked = watchdog.check_durability(Arc::clone(&spec.record), limit);
-            checked.await.map_err(Obstacle::Final)?;
-        }
+        let proof = match watchdog.find_proof(&spec.record) {
+            Some(proof) => proof,
+            None => {
+                let limit = limit_to(reply_timeout / 2, longest);
+                let checked = watchdog.check_durability(Arc::clone(&spec.record), limit);
+                checked.await.map_err(Obstacle::Final)?
+            }
+        };
         let limit = limit_to(reply_timeout, longest.max(CONFIRMATION_LIMIT));
-        let confirmed = watchdog.confirm_mark(&spec.record, acquisition.ticket, limit);
+        let confirmed = watchdog.confirm_mark(&proof, acquisition, limit);
         confirmed.await.map_err(|error| {
             if error.kind() == BackendErrorKind::NotReplicated {
                 Obstacle::Passing(error)
@@ -213,7 +209,7 @@ async fn await_commit(find_commit: Option<&FindCommit>) {
 }
 
 /// Fails if the call that holds `lock` must not start its function.
-pub(crate) fn require(lock: &HeldLock) -> Result<(), LockError> {
+pub(crate) fn require_safe_mark(lock: &HeldLock) -> Result<(), LockError> {
     let acquisition = &lock.first().acquisition;
     if let Some(problem) = acquisition.durability_problem.get() {
         acquisition.report_backend_failure(problem);
