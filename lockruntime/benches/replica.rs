@@ -8,21 +8,20 @@
 
 #[path = "../../tests/postgres/payment/delay.rs"]
 mod delay;
+#[path = "work/rates.rs"]
+mod rates;
 
 use std::error::Error;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
 
-use futures_util::future::join_all;
 use lockruntime::{LockError, LockManager, distributed_lock};
+use rates::{ROUNDS, measure, summarize};
 use redis::aio::MultiplexedConnection;
 use redis::{AsyncConnectionConfig, Pipeline, Value};
 use tests::RedisServer;
 use tests::server::{Settings, named_builder};
 use tokio::sync::{Mutex, mpsc};
 
-const ROUNDS: usize = 15;
-const WINDOW: Duration = Duration::from_millis(400);
 const POOL_SIZE: usize = 16;
 
 #[derive(Clone)]
@@ -46,9 +45,9 @@ async fn pay(locks: &LockManager, id: u64) -> Result<String, LockError> {
 }
 
 impl Payer {
-    async fn pay(&self) {
+    async fn pay(self) {
         let id: u64 = rand::random();
-        if let Self::Library(locks) = self {
+        if let Self::Library(locks) = &self {
             pay(locks, id).await.expect("the servers work");
             return;
         }
@@ -76,34 +75,6 @@ impl Payer {
         };
         replies.expect("the servers work")
     }
-
-    /// Returns the payments a second of all tasks together.
-    async fn measure(&self, tasks: usize) -> f64 {
-        let start = Instant::now();
-        let callers = (0..tasks).map(|_| {
-            let payer = self.clone();
-            tokio::spawn(async move {
-                let mut payments = 0.0;
-                while start.elapsed() < WINDOW {
-                    payer.pay().await;
-                    payments += 1.0;
-                }
-                payments
-            })
-        });
-        let counts = join_all(callers).await.into_iter();
-        let payments: f64 = counts.map(|count| count.expect("no call fails")).sum();
-        payments / start.elapsed().as_secs_f64()
-    }
-}
-
-/// The median, and the quartiles in parentheses.
-fn summarize(figures: impl Iterator<Item = f64>, decimals: usize) -> String {
-    let mut figures: Vec<_> = figures.collect();
-    let last = figures.len() - 1;
-    let [median, low, high] = [50, 25, 75]
-        .map(|percent| *(figures.select_nth_unstable_by(last * percent / 100, f64::total_cmp)).1);
-    format!("{median:.decimals$} ({low:.decimals$} to {high:.decimals$})")
 }
 
 #[tokio::main(worker_threads = 2)]
@@ -142,7 +113,8 @@ async fn main() -> Result<(), Box<dyn Error>> {
             turns.rotate_left(round % payers.len());
             for (payer, rate) in turns {
                 raw.run::<()>(&["FLUSHALL"]);
-                *rate = payer.measure(tasks).await;
+                let payer = payer.clone();
+                *rate = measure(tasks, move || payer.clone().pay()).await;
             }
             rounds.push(rates);
         }

@@ -22,6 +22,7 @@ mod replicas;
 mod resolving;
 mod results;
 mod servers;
+mod standbys;
 mod topologies;
 mod truthful;
 

@@ -43,12 +43,14 @@ pub(crate) trait Proof: Send + Sync {
         self.covers(record)
     }
 
-    /// Completes when a failover would keep this ticket's mark. The future needs the watchdog's
-    /// runtime. An error of the kind `NotReplicated` means that another attempt may succeed.
+    /// Completes when a failover would keep the mark of this ticket, whose call started at `since`.
+    /// The future needs the watchdog's runtime. An error of the kind `NotReplicated` means that
+    /// another attempt may succeed.
     fn confirm_mark(
         &self,
         _record: &Arc<str>,
         _ticket: OwnerToken,
+        _since: Moment,
         _limit: Duration,
     ) -> Option<BoxFuture<Result<(), BackendError>>> {
         None

@@ -14,7 +14,8 @@
 //!    `tests/conformance`. It needs one hook and one macro. For your own tests, build requests with
 //!    [`AcquireRequest::new`].
 //!
-//! To wrap a built-in backend, get it from [`backend_from_url`](crate::backend_from_url).
+//! To wrap a built-in backend, get it from [`backend_from_url`](crate::backend_from_url), and
+//! forward every method, including those with a default.
 //! [`LockManager::result`](crate::LockManager::result) and `update_result` fail on a backend of your
 //! own, including such a wrapper.
 //!
@@ -190,7 +191,7 @@ pub(crate) use caller_connection::{CallerConnection, FindConnection, Pending, Re
 pub use capability::Capabilities;
 pub(crate) use capability::{NameHash, UrlNames};
 pub use durability::DurabilityProof;
-#[cfg(feature = "redis")]
+#[cfg(any(feature = "postgres-no-provider", feature = "redis"))]
 use durability::Proof;
 use export::{Entry, Export, Exported};
 pub use interrupted::{InterruptedKey, InterruptedList};
@@ -280,7 +281,9 @@ pub trait Backend: fmt::Debug + Send + Sync + 'static {
     }
 
     /// Checks whether the server that has this lock keeps its results and marks, which calls with
-    /// `on_interrupted = "refuse"` rely on. By default it passes, so a wrapper must forward it.
+    /// `on_interrupted = "refuse"` rely on. With [`Capabilities::marks`], you must implement it,
+    /// or those calls fail. A wrapper forwards it, and a backend that always keeps its data returns
+    /// `DurabilityProof::new(|_| true)`.
     ///
     /// Return [`BackendErrorKind::Unsupported`] if the server can lose them, and say what to change.
     /// The call fails with any error that you return. If you have no answer yet, you may wait for
@@ -289,7 +292,9 @@ pub trait Backend: fmt::Debug + Send + Sync + 'static {
     /// Each call that the latest proof doesn't cover runs this check, while it holds its lock.
     fn check_durability(&self, record: &str) -> BoxFuture<Result<DurabilityProof, BackendError>> {
         let _ = record;
-        Box::pin(std::future::ready(Ok(DurabilityProof::new(|_| true))))
+        let proof =
+            require_no_marks(self, "check_durability").map(|()| DurabilityProof::new(|_| true));
+        Box::pin(std::future::ready(proof))
     }
 
     /// Creates or upgrades what the backend needs, such as tables, and returns how many steps that
@@ -348,10 +353,12 @@ pub trait Backend: fmt::Debug + Send + Sync + 'static {
     }
 
     /// Returns the time until the last [mark](self#marks) of an interrupted attempt expires, or
-    /// `None` if there is none. This must be read-only.
+    /// `None` if there is none. This must be read-only. With [`Capabilities::marks`], you must
+    /// implement it.
     fn mark(&self, record: &str) -> BoxFuture<Result<Option<Duration>, BackendError>> {
         let _ = record;
-        Box::pin(std::future::ready(Ok(None)))
+        let mark = require_no_marks(self, "mark").map(|()| None);
+        Box::pin(std::future::ready(mark))
     }
 
     /// Reads what a list has as [`InterruptedKey::started`]. Only for backends of this crate.
@@ -383,10 +390,11 @@ pub trait Backend: fmt::Debug + Send + Sync + 'static {
         Box::pin(std::future::ready(Err(unsupported("replacing results"))))
     }
 
-    /// Waits until a failover would keep all that is stored. Only for backends of this crate.
-    #[doc(hidden)]
+    /// Waits until a failover would keep all that is stored, whether or not
+    /// [`check_durability`](Self::check_durability) has passed. Tools that restore results rely on
+    /// it. With [`Capabilities::marks`], you must implement it. Without replicas, return `Ok`.
     fn confirm_writes(&self) -> BoxFuture<Result<(), BackendError>> {
-        Box::pin(std::future::ready(Ok(())))
+        Box::pin(std::future::ready(require_no_marks(self, "confirm_writes")))
     }
 
     /// Describes the servers that store results. Only for backends of this crate.
@@ -422,4 +430,16 @@ pub trait Backend: fmt::Debug + Send + Sync + 'static {
 fn unsupported(what: &str) -> BackendError {
     let message = format!("this backend doesn't support {what}");
     BackendError::new(BackendErrorKind::Unsupported, message)
+}
+
+/// For a default that would tell a caller that its payment is safe.
+fn require_no_marks(backend: &(impl Backend + ?Sized), method: &str) -> Result<(), BackendError> {
+    if !backend.capabilities().marks {
+        return Ok(());
+    }
+    let message = format!(
+        "this backend declares marks, but lacks Backend::{method}; implement that method, or in a \
+         wrapper, forward it to the inner backend"
+    );
+    Err(BackendError::new(BackendErrorKind::Unsupported, message))
 }

@@ -1,6 +1,7 @@
 //! `none://`: no storage, for a service whose locks are all [within its transactions](crate::guide::within).
 
 use std::future::{pending, ready};
+use std::time::Duration;
 
 use super::{
     AcquireReply, AcquireRequest, Backend, BackendError, BackendErrorKind, BoxFuture, Capabilities,
@@ -75,6 +76,10 @@ impl Backend for NoStorage {
                        list; use the backend URL of the service that has them";
         let error = BackendError::new(BackendErrorKind::Unsupported, message);
         Box::pin(ready(Err(error)))
+    }
+
+    fn mark(&self, _: &str) -> BoxFuture<Result<Option<Duration>, BackendError>> {
+        Box::pin(ready(Ok(None)))
     }
 
     fn snapshot(&self, _: &str) -> BoxFuture<Result<Snapshot, BackendError>> {

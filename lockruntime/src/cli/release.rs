@@ -4,9 +4,10 @@ use super::database::Connection;
 use super::render;
 use super::{NOT_HELD, Outcome, SUCCESS, Screen, Stop, USAGE_ERROR, advice};
 use crate::backend::Released;
+use crate::key::LockKey;
 use crate::manager::LockManager;
 use crate::report::{label, time};
-use crate::stored;
+use crate::stored::{self, StoredResult};
 use crate::token::OwnerToken;
 
 /// `lockctl release`.
@@ -66,25 +67,15 @@ pub(super) async fn forget(
     database: Option<&str>,
     screen: &mut Screen<'_>,
 ) -> Outcome {
-    // the database first, because a call could copy its result to the lock's storage again
-    let committed = match database {
-        Some(url) => {
-            let connection = Connection::to(url)?;
-            let committed = connection.result(locks, key, true).await?;
-            connection.close().await;
-            committed
-        }
-        None => None,
-    };
-    let is_claim = (committed.as_ref()).is_some_and(|it| stored::is_claim(&it.text));
     let stored_key = locks.stored_key_as_listed(key).await?;
-    let forgotten = committed.is_some() || locks.result_ttl(stored_key.clone()).await?.is_some();
-    // Deleting clears the marks too, and a mark without a result may belong to a retry that has
-    // paid since the operator looked.
+    let deletion = delete(locks, key, &stored_key, database);
+    let (committed, forgotten) = match database {
+        Some(_) => locks.run_without_holder(&stored_key, deletion).await??,
+        None => deletion.await?,
+    };
+    let is_claim = committed.is_some_and(|it| stored::is_claim(&it.text));
     let mut is_only_marked = false;
-    if forgotten {
-        locks.delete_result(stored_key).await?;
-    } else {
+    if !forgotten {
         is_only_marked = locks.mark(stored_key).await?.is_some();
         advice::about_pasted(key, "forget", &advice::database(database), screen)?;
     }
@@ -122,4 +113,26 @@ pub(super) async fn forget(
         writeln!(screen.complaints, "lockctl: {}", advice::ADD_DATABASE)?;
     }
     Ok(if forgotten { SUCCESS } else { NOT_HELD })
+}
+
+/// Returns what the database had, and whether either place had a result.
+async fn delete(
+    locks: &LockManager,
+    key: &str,
+    stored_key: &LockKey,
+    database: Option<&str>,
+) -> Result<(Option<StoredResult>, bool), Stop> {
+    let mut committed = None;
+    if let Some(url) = database {
+        let connection = Connection::to(url)?;
+        committed = connection.result(locks, key, true).await?;
+        connection.close().await;
+    }
+    let has_result = committed.is_some() || locks.result_ttl(stored_key.clone()).await?.is_some();
+    // Deleting clears the marks too, and a mark without a result may belong to a retry that has
+    // paid since the operator looked.
+    if has_result {
+        locks.delete_result(stored_key.clone()).await?;
+    }
+    Ok((committed, has_result))
 }

@@ -47,7 +47,8 @@ type Start = fn(Arc<dyn Backend>, Settings) -> std::io::Result<Watchdog>;
 /// | Set TLS certificates | [`tls`] |
 /// | Wait for replication | [`confirm_replicas`] |
 /// | State the settings that a Redis hides | [`assume_appendfsync_always`] |
-/// | Accept a Redis that can lose results | [`check_durability`] |
+/// | Name the read replicas of PostgreSQL | [`never_promoted`] |
+/// | Accept a backend that can lose results | [`check_durability`] |
 /// | Namespace and shorten keys | [`app`], [`environment`], [`key_limit`] |
 /// | Set defaults for calls | [`lease`], [`wait`], [`max_waiters`] |
 /// | Tune timeouts | [`heartbeat`], [`presence_timeout`], [`claim_timeout`], [`release_timeout`] |
@@ -72,6 +73,7 @@ type Start = fn(Arc<dyn Backend>, Settings) -> std::io::Result<Watchdog>;
 /// [`key_limit`]: Self::key_limit
 /// [`lease`]: Self::lease
 /// [`max_waiters`]: Self::max_waiters
+/// [`never_promoted`]: Self::never_promoted
 /// [`on_event`]: Self::on_event
 /// [`presence_timeout`]: Self::presence_timeout
 /// [`redact`]: Self::redact
@@ -225,13 +227,17 @@ impl LockManagerBuilder {
         self
     }
 
-    /// Sets whether calls with `on_interrupted = "refuse"` need a Redis that
-    /// [keeps its data](crate::guide::redis#durability). Defaults to `true`.
+    /// Sets whether calls with `on_interrupted = "refuse"` only start once a failure of the backend
+    /// would keep their mark. Defaults to `true`.
     ///
-    /// Such a call only starts if its master has a finished append-only file, `appendfsync always`
-    /// and `noeviction`, and once [a replica has its mark](crate::guide::redis#replicas). `false`
-    /// turns all of that off. Set it only if your provider is durable in another way or hides the
-    /// fields of `INFO`, or if you accept that **a retry pays again after Redis has lost a result**.
+    /// Such a call needs a Redis that [keeps its data](crate::guide::redis#durability), and waits
+    /// for [its replicas](crate::guide::redis#replicas), or for
+    /// [PostgreSQL's standbys](crate::guide::postgres#standbys). With `transaction`, it also copies
+    /// its result to the lock's backend. In a release build, it fails if `LOCK_URL` is `memory://`.
+    ///
+    /// `false` turns all of that off. Set it only if your provider is durable in another way or hides
+    /// the fields of `INFO`, or if you accept that **a retry pays again after the backend has lost a
+    /// result**.
     pub fn check_durability(mut self, checks: bool) -> Self {
         self.check_durability = Some(checks);
         self
@@ -415,7 +421,7 @@ impl LockManagerBuilder {
         } else if capabilities.across_processes {
             DurabilityCheck::AskBackend
         } else if is_in_memory && is_from_environment {
-            DurabilityCheck::WarnOnce
+            DurabilityCheck::for_memory_url(cfg!(debug_assertions))
         } else {
             DurabilityCheck::Off
         };
@@ -442,6 +448,8 @@ impl LockManagerBuilder {
         Ok(LockManager {
             inner: Arc::new(Inner {
                 has_storage,
+                #[cfg(feature = "transaction")]
+                checks_durability: matches!(durability_check, DurabilityCheck::AskBackend),
                 #[cfg(feature = "cli")]
                 database: database.map(String::from),
                 watchdog,
@@ -497,6 +505,7 @@ impl LockManagerBuilder {
 mod tests {
     use super::*;
     use crate::error::LockError;
+    use crate::options::OnInterrupted;
 
     fn without_storage() -> LockManager {
         LockManager::from_url("none://?app=billing&env=prod").unwrap()
@@ -510,6 +519,27 @@ mod tests {
         let error = locks.lock("boleto:42").acquire().await.unwrap_err();
         assert!(format!("{error:#}").contains("has no backend"), "{error}");
         assert!(!locks.watchdog().is_unstarted());
+    }
+
+    #[tokio::test]
+    async fn a_release_build_refuses_payments_if_the_environment_has_chosen_memory() {
+        let start: Start = |backend, mut settings| {
+            settings.durability_check = DurabilityCheck::for_memory_url(false);
+            Watchdog::start(backend, settings)
+        };
+        let locks = LockManager::builder().url("memory://").build_with(start);
+        let locks = locks.unwrap();
+        let pay = async |choice| {
+            let once = locks.lock("boleto:42").once(Duration::MAX);
+            once.on_interrupted(choice)
+                .run(async { Ok::<_, ()>(1) })
+                .await
+        };
+        let error = pay(OnInterrupted::Refuse).await.unwrap_err();
+        assert!(!error.is_retryable());
+        assert!(format!("{error:#}").contains("LOCK_URL is memory://"));
+        assert_eq!(locks.interrupted("boleto:42").await.unwrap(), None);
+        assert!(!pay(OnInterrupted::Run).await.unwrap().unwrap().replayed);
     }
 
     #[tokio::test]

@@ -175,6 +175,9 @@ struct Inner {
     naming: Naming,
     capabilities: Capabilities,
     has_storage: bool,
+    /// The backend is a server, and calls with `"refuse"` check that it keeps their marks.
+    #[cfg(feature = "transaction")]
+    checks_durability: bool,
     /// The name or number of the database, without anything that may be a password.
     #[cfg(feature = "cli")]
     database: Option<String>,

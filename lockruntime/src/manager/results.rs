@@ -4,9 +4,9 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use super::{LockManager, NamedKey};
-use crate::acquisition::ReleaseOutcome;
+use crate::acquisition::{CallSpec, ReleaseOutcome};
 use crate::backend::{Backend, BoxFuture, Replaced, Replacement};
-use crate::call::{nesting, run};
+use crate::call::{CallSpecs, nesting, run};
 use crate::error::{BackendError, LockError};
 use crate::guard::HeldLock;
 use crate::key::LockKey;
@@ -192,21 +192,51 @@ impl LockManager {
         write: &Write,
         function: impl Future<Output = Result<T, LockError>>,
     ) -> Result<Result<T, LockError>, LockError> {
+        let specs = CallSpecs::One(self.build_operator_spec(key, write.name, write.lease)?);
+        let specs = self.with_once(specs, Arc::clone(&write.call))?;
+        let function = Box::pin(function);
+        let outcome = run::run_under(self.watchdog().clone(), specs, function, false).await;
+        write.confirm().await?;
+        Ok(outcome.flatten())
+    }
+
+    /// Runs `work` under the key's lock if the backend stores results, because a holder may have
+    /// read a result from the database, which its release then copies.
+    #[cfg(any(feature = "cli", feature = "transaction"))]
+    pub(crate) async fn run_without_holder<T>(
+        &self,
+        key: &LockKey,
+        work: impl Future<Output = T>,
+    ) -> Result<T, LockError> {
+        if !self.stores_results() {
+            return Ok(work.await);
+        }
+        let spec = self.build_operator_spec(key, "forget", None)?;
+        // This is no start of a handler's work, so it skips the admission.
+        let guard = crate::call::admission::lock_key(self.watchdog(), spec).await?;
+        let outcome = work.await;
+        // The work is done, and the lease ends a lock whose release fails.
+        drop(guard.release().await);
+        Ok(outcome)
+    }
+
+    /// The options of a call that changes a result, and never waits.
+    fn build_operator_spec(
+        &self,
+        key: &LockKey,
+        name: &'static str,
+        lease: Option<Duration>,
+    ) -> Result<Box<CallSpec>, LockError> {
         let options = AcquireOptions {
             mode: Mode::Reject,
-            lease: write.lease,
+            lease,
             ..AcquireOptions::default()
         };
         let named = NamedKey {
             key: key.clone(),
             template: NO_TEMPLATE,
         };
-        let specs = self.spec_of_one(named, options, write.name.into())?;
-        let specs = self.with_once(specs, Arc::clone(&write.call))?;
-        let function = Box::pin(function);
-        let outcome = run::run_under(self.watchdog().clone(), specs, function, false).await;
-        write.confirm().await?;
-        Ok(outcome.flatten())
+        self.spec(named, options, name.into()).map(Box::new)
     }
 
     /// Sends one request for the key's record.

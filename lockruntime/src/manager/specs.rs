@@ -50,7 +50,7 @@ impl LockManager {
         Ok(CallSpecs::Several(Several::new(specs, options.sharing)))
     }
 
-    fn spec(
+    pub(super) fn spec(
         &self,
         named: NamedKey,
         options: AcquireOptions,

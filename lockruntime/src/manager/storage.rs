@@ -5,7 +5,7 @@ use std::sync::Arc;
 use crate::backend::memory::MemoryBackend;
 use crate::backend::none::NoStorage;
 #[cfg(feature = "postgres-no-provider")]
-use crate::backend::postgres::PostgresBackend;
+use crate::backend::postgres::{NeverPromoted, PostgresBackend};
 #[cfg(feature = "redis")]
 use crate::backend::redis::{RedisBackend, url as redis_url};
 use crate::backend::{Backend, NameHash, Named, UrlNames};
@@ -89,6 +89,7 @@ pub(super) struct Storage {
     pub(super) tls: Option<TlsSettings>,
     pub(super) confirm_replicas: Option<usize>,
     pub(super) is_fsync_stated: bool,
+    pub(super) never_promoted: Vec<String>,
     #[cfg(any(feature = "postgres-no-provider", feature = "redis"))]
     pub(super) min_wait: crate::backend::patience::MinWait,
 }
@@ -192,11 +193,14 @@ impl Storage {
                  use synchronous_standby_names to replicate locks",
             ));
         }
+        let variable = super::variable::variable("LOCK_NEVER_PROMOTED")?.unwrap_or_default();
+        let given = self.never_promoted.iter().map(String::as_str);
         let backend = PostgresBackend::from_url(
             url,
             self.credentials.as_ref(),
             self.tls.as_ref(),
             self.min_wait,
+            NeverPromoted::new(given.chain(variable.split(',')))?,
         )?;
         Ok(Opened {
             database: backend.database().map(str::to_owned),

@@ -170,6 +170,25 @@ impl LockManagerBuilder {
         self
     }
 
+    /// Names the standbys of PostgreSQL that no failover promotes, such as read replicas, so that
+    /// calls with `on_interrupted = "refuse"` don't [wait for them](crate::guide::postgres#standbys).
+    /// The environment variable `LOCK_NEVER_PROMOTED` adds more, separated by commas.
+    ///
+    /// Give the name of a standby's replication slot, or its `application_name` if it has no slot.
+    /// `"*"` stands for all standbys. **If you promote a standby that you have named, a retry can
+    /// pay again**, so don't give a name that another standby shares, such as `walreceiver`.
+    ///
+    /// ```
+    /// let builder = lockruntime::LockManager::builder().never_promoted(["reports", "analytics"]);
+    /// ```
+    ///
+    /// Other backends ignore it. One from [`backend_from_url`](crate::backend_from_url) only reads
+    /// the variable.
+    pub fn never_promoted(mut self, names: impl IntoIterator<Item = impl Into<String>>) -> Self {
+        self.storage.never_promoted = names.into_iter().map(Into::into).collect();
+        self
+    }
+
     /// Acquires a lock only if at least this many replicas have stored it. Otherwise the lock is
     /// released, and the call returns
     /// [`LockError::NotReplicated`](crate::LockError::NotReplicated). Renewals are confirmed in the

@@ -144,6 +144,9 @@ impl LockManager {
     /// or `transaction`. It also deletes the result or the claim in this database. Earlier holders
     /// of the key stay fenced.
     ///
+    /// It holds the key's lock in the backend meanwhile, so that no call can copy the result there
+    /// again.
+    ///
     /// # Cancel safety
     ///
     /// If you drop the future, the result may be deleted in the database, in both places, or in
@@ -151,15 +154,19 @@ impl LockManager {
     ///
     /// # Errors
     ///
-    /// Same as [`snapshot`](Self::snapshot), including errors from the database.
+    /// Same as [`snapshot`](Self::snapshot), including errors from the database. If somebody holds
+    /// the key's lock, even the caller, you get [`LockError::Busy`], and nothing is deleted.
     pub async fn forget_result_in<D: Driver>(
         &self,
         pool: &impl AsDatabase<D>,
         key: &str,
     ) -> Result<bool, LockError> {
-        // the database first, because a call could copy its result to the lock's storage again
-        let kept = self.committed(pool.database(), self.key_by_hand(key)?, true);
-        Ok(kept.await?.is_some() | self.forget_result(key).await?)
+        let parsed = self.key_by_hand(key)?;
+        let forget = async {
+            let kept = self.committed(pool.database(), parsed.clone(), true);
+            Ok(kept.await?.is_some() | self.forget_result(key).await?)
+        };
+        self.run_without_holder(&parsed, forget).await?
     }
 
     /// The result or the claim that the database has. With `forget`, deletes it.
@@ -196,6 +203,8 @@ impl<D: Driver> Locked<D> {
             spec.is_transaction = true;
             if spec.refuses_after_interruption() {
                 spec.find_commit = Some(self.database.build_commit_lookup(&spec.record));
+                self.database.copies_for_mark =
+                    self.manager.inner.checks_durability && self.manager.stores_results();
             }
         }
         let (progress, database) = (Progress::default(), self.database);

@@ -146,8 +146,8 @@ impl LockManager {
         if !self.stores_results() {
             return Ok(committed);
         }
-        // A holder may have the old value, which its release then stores: with `copy_results`, or
-        // as a function with `once` around one with `within`.
+        // A holder may have the old value, which its release then stores: as the copy of a
+        // transaction, or as a function with `once` around one with `within`.
         if self.is_held(&key).await? {
             return Err(busy(&key));
         }

@@ -232,6 +232,10 @@ impl Backend for FaultyBackend {
         self.inner.check_durability(record)
     }
 
+    fn confirm_writes(&self) -> BoxFuture<Result<(), BackendError>> {
+        self.inner.confirm_writes()
+    }
+
     fn migrate(&self) -> BoxFuture<Result<usize, BackendError>> {
         self.inner.migrate()
     }

@@ -23,6 +23,9 @@ pub struct Database<
     pub(super) pool: D::Pool,
     pub(super) evicts: bool,
     pub(super) copies_results: bool,
+    /// The call relies on its mark, which a success removes. A failover of this database can still
+    /// lose the commit, so only a copy of the result keeps a retry from repeating the effect.
+    pub(crate) copies_for_mark: bool,
 }
 
 #[cfg(feature = "sqlx-0_9")]
@@ -43,6 +46,7 @@ impl<D: Driver> Database<D> {
             pool,
             evicts: true,
             copies_results: false,
+            copies_for_mark: false,
         }
     }
 
@@ -65,6 +69,10 @@ impl<D: Driver> Database<D> {
     ///
     /// Turn it on while you
     /// [add `transaction` to a running service](crate::guide::within#adding-it-to-a-running-service).
+    ///
+    /// With `on_interrupted = "refuse"`, a success is copied even without this setting, so that a
+    /// failover of your database can't make it pay twice. That doesn't apply to a function that has
+    /// declared that it started no effect, to locks in memory, or with `check_durability(false)`.
     ///
     /// A call checks the copy first. If the lock backend rejects a large value, the copy has no
     /// value. Retries then return [`NoResult`](crate::LockError::NoResult), although PostgreSQL has

@@ -81,6 +81,7 @@ impl<R> Plan<R> {
             is_whole_call,
         };
         let (mut mark, mut result) = (None, None);
+        let mut has_effect = false;
         // This comes after the rows are read, so that a committed result wins over the mark of an interrupted attempt.
         let begin = || {
             if once.is_some() {
@@ -93,6 +94,8 @@ impl<R> Plan<R> {
             Self::Plain(commits) if commits(output) => Decision::Commit(None),
             Self::Plain(_) => Decision::RollBack,
             Self::Once(call, format) => {
+                // This must precede the commit, which itself counts as an effect.
+                has_effect = database.copies_for_mark && !call.has_done_nothing();
                 let text = format.success(output).map(|json| call.text(json));
                 result = text.map(|text| call.kept(text, clock::now()));
                 (result.clone()).map_or(Decision::RollBack, |it| Decision::Commit(Some(it)))
@@ -103,7 +106,10 @@ impl<R> Plan<R> {
         // With `once`, the release tells the lock's storage how the attempt has ended.
         let succeed = |result: StoredResult| {
             if let Some(call) = once {
-                call.succeed_elsewhere(database.copies_results.then_some(result), clock::now());
+                // A replay removes a mark too, and a standby may still lack that attempt's commit.
+                let replaces_mark = has_effect || database.copies_for_mark && call.found_mark();
+                let copies = database.copies_results || replaces_mark;
+                call.succeed_elsewhere(copies.then_some(result), clock::now());
             }
         };
         match (returned, progress.outcome()) {

@@ -20,12 +20,27 @@ pub(crate) enum DurabilityCheck {
     Off,
     /// The environment has chosen `memory://`, which is right on a laptop and wrong in production.
     WarnOnce,
+    /// The same in a release build, which is what production runs.
+    Refuse,
     AskBackend,
+}
+
+impl DurabilityCheck {
+    pub(crate) fn for_memory_url(is_debug_build: bool) -> Self {
+        if is_debug_build {
+            Self::WarnOnce
+        } else {
+            Self::Refuse
+        }
+    }
 }
 
 /// The backend's latest proof. It saves most calls the way to the watchdog's thread.
 #[derive(Clone)]
-pub(super) struct Durability(Arc<Mutex<Option<DurabilityProof>>>);
+pub(super) struct Durability {
+    check: DurabilityCheck,
+    proof: Arc<Mutex<Option<DurabilityProof>>>,
+}
 
 impl Durability {
     pub(super) fn new(check: DurabilityCheck) -> Self {
@@ -38,22 +53,23 @@ impl Durability {
                     true
                 }))
             }
-            DurabilityCheck::AskBackend => None,
+            DurabilityCheck::Refuse | DurabilityCheck::AskBackend => None,
         };
-        Self(Arc::new(Mutex::new(proof)))
+        let proof = Arc::new(Mutex::new(proof));
+        Self { check, proof }
     }
 }
 
 impl Watchdog {
     /// The latest proof, if it says that this lock's server keeps its data.
     pub(crate) fn find_proof(&self, record: &str) -> Option<DurabilityProof> {
-        let proof = lock(&self.0.durability.0).clone();
+        let proof = lock(&self.0.durability.proof).clone();
         proof.filter(|proof| proof.0.covers(record))
     }
 
     /// Whether a call that started at `since` needs neither a check nor a confirmation.
     pub(crate) fn is_safe_at_once(&self, record: &str, since: Moment) -> bool {
-        let proof = lock(&self.0.durability.0).clone();
+        let proof = lock(&self.0.durability.proof).clone();
         proof.is_some_and(|proof| proof.0.is_safe_at_once(record, since))
     }
 
@@ -64,7 +80,7 @@ impl Watchdog {
         call: &Acquisition,
         limit: Duration,
     ) -> Result<(), BackendError> {
-        match (proof.0).confirm_mark(&call.spec.record, call.ticket, limit) {
+        match (proof.0).confirm_mark(&call.spec.record, call.ticket, call.since, limit) {
             Some(confirmation) => self.call(|_| confirmation).await,
             None => Ok(()),
         }
@@ -76,13 +92,20 @@ impl Watchdog {
         record: Arc<str>,
         limit: Duration,
     ) -> Result<DurabilityProof, BackendError> {
+        if let DurabilityCheck::Refuse = self.0.durability.check {
+            let message = format!(
+                "{IN_MEMORY}. A release build refuses such calls, unless you create the manager \
+                 with LockManager::memory(), or with check_durability(false)"
+            );
+            return Err(BackendError::new(BackendErrorKind::Unsupported, message));
+        }
         let check = move |backend: &dyn Backend| -> BoxFuture<_> {
             let check = backend.check_durability(&record);
             let silence = no_answer(&backend.name());
             Box::pin(async move { clock::within(limit, check).await.unwrap_or(Err(silence)) })
         };
         let proof = self.call(check).await?;
-        *lock(&self.0.durability.0) = Some(proof.clone());
+        *lock(&self.0.durability.proof) = Some(proof.clone());
         Ok(proof)
     }
 }

@@ -175,8 +175,45 @@ impl PostgresServer {
         replica
     }
 
+    /// Starts an asynchronous standby with this `application_name`, which connects to `port`. With
+    /// `has_slot`, it uses the slot `NAME_slot`.
+    #[must_use]
+    pub fn standby(&self, name: &str, has_slot: bool, port: u16) -> Self {
+        let mut sql = self.sql("postgres");
+        let fsync: String = sql.value("SHOW fsync");
+        let mut standby = Self::empty(&[&format!("fsync={fsync}")]);
+        standby.copy_data(self);
+        let mut settings = format!(
+            "primary_conninfo = 'host=127.0.0.1 port={port} user=postgres sslmode=disable \
+             application_name={name}'\n"
+        );
+        if has_slot {
+            sql.run(&format!(
+                "SELECT pg_create_physical_replication_slot('{name}_slot', true)"
+            ));
+            settings += &format!("primary_slot_name = '{name}_slot'\n");
+        }
+        standby.write("postgresql.auto.conf", &settings);
+        standby.restart();
+        sql.until(&format!(
+            "EXISTS (SELECT FROM pg_stat_replication WHERE application_name = '{name}' AND state = 'streaming')"
+        ));
+        standby
+    }
+
     /// Throws its data away, and becomes the synchronous replica of `primary`.
     pub fn follow(&mut self, primary: &Self) {
+        self.copy_data(primary);
+        self.restart();
+        primary.set("synchronous_standby_names", "*");
+        primary
+            .sql("postgres")
+            .until("EXISTS (SELECT FROM pg_stat_replication WHERE sync_state = 'sync')");
+        primary.commit_durably();
+    }
+
+    /// Stops, and replaces its data with a backup of `primary`.
+    fn copy_data(&mut self, primary: &Self) {
         self.crash();
         std::fs::remove_dir_all(self.folder().join("data")).expect("the folder is ours");
         let arguments = format!(
@@ -196,12 +233,6 @@ impl PostgresServer {
             "{}",
             String::from_utf8_lossy(&copied.stderr)
         );
-        self.restart();
-        primary.set("synchronous_standby_names", "*");
-        primary
-            .sql("postgres")
-            .until("EXISTS (SELECT FROM pg_stat_replication WHERE sync_state = 'sync')");
-        primary.commit_durably();
     }
 
     /// Connects a client that reads the logical changes of [`DATABASE`]. The server needs `wal_level=logical`.

@@ -17,6 +17,7 @@ mod proxies;
 mod repair;
 mod settings;
 mod silent_connections;
+mod standbys;
 mod state;
 mod tables;
 mod upgrade;

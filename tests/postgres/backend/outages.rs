@@ -201,3 +201,30 @@ async fn dead_connections_are_replaced_even_if_nothing_is_at_stake() {
     proxy.forget(None);
     timing::soon("a call gets its lock", assert_works(&locks)).await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn a_waiting_call_shortens_the_pause_before_a_reconnection() {
+    let proxy = Proxy::before(&SERVER.address());
+    proxy.lead_to(&refusing_proxy("57P03").await);
+    let logins = Arc::new(Mutex::new(Vec::new()));
+    let noted = Arc::clone(&logins);
+    let _trap = proxy.swallow_requests(move |_| {
+        noted.lock().unwrap().push(std::time::Instant::now());
+        false
+    });
+    let locks = manager(&(url(&proxy.address(), DATABASE) + "&listen=no"));
+    let count = || logins.lock().unwrap().len();
+    // The pauses have reached their second by then.
+    timing::until("it keeps trying", timing::timeout(), || count() >= 9).await;
+    // Without the shorter pause, no gap could be below a second, however fast the machine is.
+    let has_short_gap = || async {
+        drop(locks.snapshot("any").await);
+        let logins = logins.lock().unwrap();
+        let mut gaps = logins.array_windows().skip(8).map(|[a, b]| *b - *a);
+        gaps.any(|gap| gap < Duration::from_millis(900))
+    };
+    timing::until_async("it tries sooner", has_short_gap).await;
+    let logins = logins.lock().unwrap();
+    let mut gaps = logins.array_windows().skip(8).map(|[a, b]| *b - *a);
+    assert!(gaps.all(|gap| gap >= Duration::from_millis(200)));
+}

@@ -45,7 +45,7 @@ async fn connect(address: &str, name: &str) -> LockManager {
 async fn statements_are_prepared_once_behind_a_plain_proxy_and_never_behind_a_pooler() {
     let (_, mut owner) = database("prepares");
     let pooler = SERVER.pooler(&[ROLE]);
-    for (address, expected) in [(SERVER.address(), 2), (pooler.address(), 0)] {
+    for (address, expected) in [(SERVER.address(), 3), (pooler.address(), 0)] {
         let proxy = Proxy::before(&address);
         let (prepared, _trap) = count_prepared(&proxy);
         let locks = connect(&proxy.address(), "prepares").await;
@@ -74,12 +74,12 @@ async fn a_name_that_the_server_rejects_fails_no_call_and_is_the_last() {
         let (prepared, _trap) = count_prepared(&proxy);
         let locks = connect(&proxy.address(), name).await;
         pay_some(&locks).await;
-        assert_eq!(prepared.load(SeqCst), 2);
+        assert_eq!(prepared.load(SeqCst), 3);
         owner.run(change);
         pay_some(&locks).await;
         proxy.cut(tests::fault::Close::Reset);
         super::assert_works(&locks).await;
         super::assert_works(&locks).await;
-        assert_eq!(prepared.load(SeqCst), 2, "{name}");
+        assert_eq!(prepared.load(SeqCst), 3, "{name}");
     }
 }

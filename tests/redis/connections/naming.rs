@@ -94,6 +94,28 @@ impl Backend for Wrapper {
     }
 }
 
+#[tokio::test]
+async fn a_wrapper_with_marks_is_told_which_method_it_must_forward() {
+    let server = RedisServer::start_durable();
+    let wrapper = Arc::new(Wrapper(
+        lockruntime::backend_from_url(&server.url()).unwrap(),
+    ));
+    let unconfirmed = wrapper.confirm_writes().await.unwrap_err();
+    assert!(unconfirmed.to_string().contains("Backend::confirm_writes"));
+
+    let builder = lockruntime::LockManager::builder().backend(wrapper);
+    let builder = builder
+        .app(tests::wire::APP)
+        .environment(tests::wire::ENVIRONMENT);
+    let locks = builder.wait(tests::timing::long_wait()).build().unwrap();
+    let once = locks.lock("unforwarded").once(std::time::Duration::MAX);
+    let payment = once.on_interrupted(lockruntime::OnInterrupted::Refuse);
+    let refused = payment.run(async { Ok::<_, ()>(1) }).await.unwrap_err();
+    assert!(format!("{refused:#}").contains("Backend::check_durability"));
+    let unread = locks.interrupted("unforwarded").await.unwrap_err();
+    assert!(format!("{unread:#}").contains("Backend::mark"));
+}
+
 #[test]
 fn a_name_whose_sources_differ_is_refused_with_the_one_that_was_used() {
     let server = RedisServer::start();

@@ -15,9 +15,10 @@ use std::time::Duration;
 use super::export::Entry;
 use super::{
     AcquireReply, AcquireRequest, Backend, BackendError, BoxFuture, CallerConnection,
-    CallerConnections, Capabilities, FindConnection, HeartbeatReply, HeartbeatRequest,
-    InterruptedList, Inventory, Listing, Notifier, Pending, ReleaseRequest, Released, RenewRequest,
-    Renewed, Replaced, Replacement, Replies, Snapshot, WithdrawRequest, Withdrawn,
+    CallerConnections, Capabilities, DurabilityProof, FindConnection, HeartbeatReply,
+    HeartbeatRequest, InterruptedList, Inventory, Listing, Notifier, Pending, ReleaseRequest,
+    Released, RenewRequest, Renewed, Replaced, Replacement, Replies, Snapshot, WithdrawRequest,
+    Withdrawn,
 };
 use crate::os::clock;
 use crate::os::mutex::lock;
@@ -158,6 +159,15 @@ impl Backend for MemoryBackend {
     fn mark(&self, record: &str) -> BoxFuture<Result<Option<Duration>, BackendError>> {
         let left = lock(&self.store).mark(record, clock::now());
         Box::pin(ready(Ok(left)))
+    }
+
+    /// Memory is as durable as its process, which is all that it promises.
+    fn check_durability(&self, _: &str) -> BoxFuture<Result<DurabilityProof, BackendError>> {
+        Box::pin(std::future::ready(Ok(DurabilityProof::new(|_| true))))
+    }
+
+    fn confirm_writes(&self) -> BoxFuture<Result<(), BackendError>> {
+        Box::pin(std::future::ready(Ok(())))
     }
 
     fn caller_connections(&self) -> Option<CallerConnections> {

@@ -8,7 +8,9 @@ use super::caller;
 use super::connection::show_warnings;
 use super::interrupted::newest_start;
 use super::pool::Pool;
+use super::standbys::look::server_id;
 use super::value::{Id, Row, Value};
+use crate::backend::export::Server;
 use crate::backend::{
     Held, Holder, Inventory, Listed, Listing, LockState, RECORD_VERSION, Snapshot, WaitingTicket,
 };
@@ -169,4 +171,22 @@ pub(super) async fn mark_start(pool: &Pool, id: Id) -> Result<Option<SystemTime>
     pool.row(MARK, vec![Value::bytes(id)])
         .await?
         .date("started")
+}
+
+/// Also fails if the schema is missing.
+pub(super) async fn describe_server(pool: &Pool) -> Result<Server, BackendError> {
+    const SQL: &str = concat!(
+        "SELECT lockruntime.clock(), pg_is_in_recovery() AS is_replica, ",
+        server_id!(),
+        "::text AS server, EXISTS (SELECT FROM lockruntime.marks WHERE false)"
+    );
+    let row = pool.row(SQL, Vec::new()).await?;
+    Ok(Server {
+        address: pool.connector().name().to_owned(),
+        run_id: row.get("server")?,
+        is_replica: row.get("is_replica")?,
+        is_lone_node: false,
+        has_evicted: false,
+        eviction: None,
+    })
 }

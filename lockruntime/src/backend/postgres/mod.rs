@@ -14,7 +14,7 @@
 //!
 //! A key's *mutex* is an advisory lock that is released when the transaction ends. A *durable*
 //! commit waits for the disk, and for synchronous replicas. A *lazy* commit doesn't, so a crash can
-//! lose it.
+//! lose it. A call with `on_interrupted = "refuse"` also waits for asynchronous standbys.
 //!
 //! # Invariants
 //!
@@ -72,6 +72,7 @@ mod replace;
 mod requests;
 mod results;
 mod server_clock;
+mod standbys;
 mod sweep;
 mod tls;
 mod url;
@@ -85,25 +86,31 @@ use std::time::{Duration, SystemTime};
 
 use futures_util::future::{join_all, join4};
 
-use super::export::{Entry, Export, Exported};
+use super::export::{Entry, Export, Exported, Server};
 use super::patience::MinWait;
 use super::{
     AcquireReply, AcquireRequest, Acquired, Backend, BackendError, BoxFuture, Capabilities,
-    HeartbeatReply, HeartbeatRequest, InterruptedList, Inventory, Listing, Notifier,
-    ReleaseRequest, Released, RenewRequest, Renewed, Replaced, Replacement, Replies, ServerInfo,
-    Snapshot, WithdrawRequest, Withdrawn,
+    DurabilityProof, HeartbeatReply, HeartbeatRequest, InterruptedList, Inventory, Listing,
+    Notifier, ReleaseRequest, Released, RenewRequest, Renewed, Replaced, Replacement, Replies,
+    ServerInfo, Snapshot, WithdrawRequest, Withdrawn,
 };
 use crate::error::ConfigError;
 use crate::health::Health;
 use crate::net::credentials::CredentialsSource;
 use crate::net::lock_url::LockUrl;
 use crate::net::tls::TlsSettings;
+use crate::os::clock;
 use connect::Connector;
 use listener::{Listener, Route};
 pub use migrate::migrate;
 use pool::Pool;
+pub(crate) use standbys::NeverPromoted;
+use standbys::{PostgresProof, Standbys};
 use sweep::Sweeper;
 use url::{Listen, Location};
+
+/// How long `lockctl` waits for standbys. A bulk write can leave them behind for a while.
+const WRITES_LIMIT: Duration = Duration::from_secs(10);
 
 /// The backend of `postgres://`.
 #[derive(Clone)]
@@ -113,6 +120,7 @@ struct Parts {
     pool: Pool,
     listener: Listener,
     sweeper: Sweeper,
+    standbys: Standbys,
 }
 
 impl PostgresBackend {
@@ -122,6 +130,7 @@ impl PostgresBackend {
         credentials: Option<&CredentialsSource>,
         certificates: Option<&TlsSettings>,
         min_wait: MinWait,
+        never_promoted: NeverPromoted,
     ) -> Result<Self, ConfigError> {
         let location = Location::of(url)?;
         let connector = |location: &Location| Connector::new(location, credentials, certificates);
@@ -138,6 +147,7 @@ impl PostgresBackend {
             pool,
             listener: Listener::new(route),
             sweeper,
+            standbys: Standbys::new(never_promoted),
         })))
     }
 
@@ -180,6 +190,7 @@ impl Backend for PostgresBackend {
 
     fn run(&self, channel: &str, notifier: Notifier) -> BoxFuture<()> {
         let (name, channel) = (channel.to_owned(), listener::channel(channel));
+        self.0.standbys.notifier.get_or_init(|| notifier.clone());
         self.with(async move |parts| {
             let pool = &parts.pool;
             join4(
@@ -242,6 +253,24 @@ impl Backend for PostgresBackend {
         self.with(async move |parts| health::health(&parts.pool, &parts.listener).await)
     }
 
+    fn check_durability(&self, _: &str) -> BoxFuture<Result<DurabilityProof, BackendError>> {
+        let proof = PostgresProof(Arc::downgrade(&self.0));
+        Box::pin(std::future::ready(Ok(DurabilityProof(Arc::new(proof)))))
+    }
+
+    fn confirm_writes(&self) -> BoxFuture<Result<(), BackendError>> {
+        self.with(async move |parts| {
+            let since = clock::now();
+            // A standby that confirms this commit has all earlier ones, even those that didn't wait.
+            health::trial(&parts.pool).await?;
+            (parts.standbys.confirm(&parts.pool, since, WRITES_LIMIT)).await
+        })
+    }
+
+    fn describe_servers(&self) -> BoxFuture<Result<Vec<Server>, BackendError>> {
+        self.with(async move |parts| Ok(vec![inspect::describe_server(&parts.pool).await?]))
+    }
+
     fn migrate(&self) -> BoxFuture<Result<usize, BackendError>> {
         self.with(async move |parts| migrate::apply(parts.pool.connector()).await)
     }
@@ -258,7 +287,11 @@ impl Backend for PostgresBackend {
     }
 
     fn server_info(&self, _: Listing) -> BoxFuture<Result<Vec<ServerInfo>, BackendError>> {
-        self.with(async move |parts| Ok(vec![health::checks(&parts.pool, &parts.listener).await]))
+        self.with(async move |parts| {
+            Ok(vec![
+                health::checks(&parts.pool, &parts.listener, &parts.standbys).await,
+            ])
+        })
     }
 
     fn result(

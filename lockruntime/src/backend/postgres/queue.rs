@@ -33,6 +33,8 @@ pub(super) enum Kind {
     Acquire,
     /// A statement of its own.
     Single(&'static str),
+    /// Asks how far the standbys are. It is repeated and has a small reply, like a batch.
+    Look(&'static str),
     /// Asks whether the server still works on the statement of another connection.
     Probe,
 }
@@ -45,7 +47,7 @@ impl Kind {
 
     /// Whether it is a statement of its own, and not a call in a batch.
     pub(super) fn is_single(self) -> bool {
-        matches!(self, Self::Single(_) | Self::Probe)
+        matches!(self, Self::Single(_) | Self::Look(_) | Self::Probe)
     }
 
     /// Invariant 8.
@@ -59,7 +61,7 @@ impl Kind {
             Self::Heartbeat => 1,
             Self::Release => 2,
             Self::Acquire => 3,
-            Self::Single(_) => 4,
+            Self::Single(_) | Self::Look(_) => 4,
             Self::Probe => 5,
         }
     }

@@ -66,10 +66,13 @@ async fn acquired(
     row: &Row,
 ) -> Result<Acquired, BackendError> {
     Ok(match row.get("outcome")? {
-        "held" => Acquired::Held {
-            token: FencingToken::new(row.number("num")?),
-            lease,
-        },
+        "held" => {
+            (pool.grants).note(row.get("server")?, row.get("is_synchronous")?);
+            Acquired::Held {
+                token: FencingToken::new(row.number("num")?),
+                lease,
+            }
+        }
         "queued" => Acquired::Queued {
             number: row.number("num")?,
             rank: row.number("rank")?,

@@ -42,7 +42,7 @@ pub(crate) async fn admit(
 }
 
 /// Dropping the future releases the lock, or leaves the queue.
-pub(super) async fn lock_key(
+pub(crate) async fn lock_key(
     watchdog: &Watchdog,
     spec: Box<CallSpec>,
 ) -> Result<LockGuard, LockError> {

@@ -89,7 +89,7 @@ pub(crate) fn replay<R>(format: Format<R>, error: LockError) -> Result<R, LockEr
                  which case its work may be incomplete"
             .to_owned(),
     };
-    // With `copy_results`, a call can't tell the backend's copy from a value that is only there.
+    // With `transaction`, a call can't tell the backend's copy from a value that is only there.
     let reason = if value.is_replaceable {
         format!(
             "{cause}. If the type doesn't read back all that it writes, correct the type first, or \

@@ -10,7 +10,6 @@ use crate::backend::export::Server;
 use crate::cli::{NO_REPLY, Stop};
 use crate::error::{BackendError, LockError};
 use crate::health::Finding;
-use crate::key::LockKey;
 use crate::manager::LockManager;
 use crate::report::explain;
 
@@ -20,7 +19,6 @@ pub(in crate::cli) struct Identity {
     database: Option<String>,
     app: String,
     environment: String,
-    /// Empty on PostgreSQL.
     servers: Vec<Server>,
 }
 
@@ -62,19 +60,7 @@ impl Identity {
     }
 
     async fn try_read(locks: &LockManager) -> Result<Self, BackendError> {
-        let servers = match locks.describe_servers().await {
-            Err(error) if error.kind() == BackendErrorKind::Unsupported => {
-                // This read fails as soon as a connection is refused or the schema is missing.
-                let any = LockKey::as_listed("lockctl").expect("a plain word is a key");
-                locks.mark(any).await.map_err(|error| {
-                    let kind = error.backend_failure().map(BackendError::kind);
-                    let kind = kind.unwrap_or(BackendErrorKind::Unreachable);
-                    BackendError::new(kind, cause_of(&error)).with_source(error)
-                })?;
-                Vec::new()
-            }
-            described => described?,
-        };
+        let servers = locks.describe_servers().await?;
         let (app, environment) = locks.system();
         Ok(Self {
             name: locks.backend_name().await?,

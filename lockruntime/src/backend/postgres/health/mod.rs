@@ -5,6 +5,7 @@ mod eviction;
 mod replicas;
 mod schema;
 mod server;
+mod standbys;
 
 use std::time::Duration;
 
@@ -12,6 +13,7 @@ use super::listener::Listener;
 use super::login::protection;
 use super::pool::Pool;
 use super::requests;
+use super::standbys::Standbys;
 use super::value::Row;
 use crate::backend::{AcquireRequest, Acquired, Check, CheckState, ServerInfo, WithdrawRequest};
 use crate::error::{BackendError, BackendErrorKind};
@@ -58,7 +60,7 @@ pub(super) async fn health(pool: &Pool, listener: &Listener) -> Result<Health, B
     Ok(health)
 }
 
-pub(super) async fn checks(pool: &Pool, listener: &Listener) -> ServerInfo {
+pub(super) async fn checks(pool: &Pool, listener: &Listener, standbys: &Standbys) -> ServerInfo {
     let all = async {
         let settings = pool.row(server::SETTINGS, Vec::new()).await?;
         let mut all = vec![("version", Ok(server::version(&settings)?))];
@@ -68,7 +70,9 @@ pub(super) async fn checks(pool: &Pool, listener: &Listener) -> ServerInfo {
             outcome("schema", schema::check(pool).await)?,
             outcome("eviction", eviction::check(pool).await)?,
             outcome("activity", activity::check(pool).await)?,
-            outcome("replicas", replicas::check(pool).await)?,
+        ]);
+        all.extend(check_replication(pool, standbys).await?);
+        all.extend([
             outcome("connections", server::connections(pool).await)?,
             outcome("pooler", server::pooler(pool).await)?,
         ]);
@@ -81,6 +85,31 @@ pub(super) async fn checks(pool: &Pool, listener: &Listener) -> ServerInfo {
         checks: all.await.unwrap_or_else(failed),
         address: pool.connector().name().to_owned(),
     }
+}
+
+/// This follows the test lock, whose write an absent standby lacks.
+async fn check_replication(pool: &Pool, standbys: &Standbys) -> Result<[Outcome; 2], BackendError> {
+    let exempt = &standbys.never_promoted;
+    let [replicas, standbys] = match standbys::await_standbys(pool, standbys).await {
+        Ok((look, target)) => [
+            replicas::check(&look, exempt),
+            standbys::check(&look, exempt, target),
+        ],
+        Err(error) if error.kind().is_transient() && error.kind() != BackendErrorKind::ReadOnly => {
+            return Err(error);
+        }
+        Err(error) => [
+            Err(Finding::not_checked("replicas", &error.to_string())),
+            if exempt.is_all() {
+                Ok(format!(
+                    "calls with \"refuse\" wait for no standby, with {exempt}"
+                ))
+            } else {
+                problem(format!("calls with \"refuse\" fail: {error}"))
+            },
+        ],
+    };
+    Ok([("replicas", replicas), ("standbys", standbys)])
 }
 
 fn check((topic, verdict): Outcome) -> Check {
@@ -129,7 +158,7 @@ fn lock_fails(error: BackendError) -> Result<Finding, BackendError> {
 }
 
 /// Acquires and releases a lock. All checks share one key, as readers, so that frequent checks add no rows.
-async fn trial(pool: &Pool) -> Result<(), BackendError> {
+pub(super) async fn trial(pool: &Pool) -> Result<(), BackendError> {
     let time = Duration::from_secs(3);
     let request = AcquireRequest {
         mode: Mode::Reject,

@@ -1,26 +1,26 @@
 //! Whether each replica that could be promoted has all locks.
 
 use super::{Verdict, problem};
-use crate::backend::postgres::pool::Pool;
-use crate::error::BackendError;
+use crate::backend::postgres::standbys::NeverPromoted;
+use crate::backend::postgres::standbys::look::{Look, Receiver};
+use crate::backend::postgres::standbys::rule::parse_synchronous_names;
 
-/// Only roles with `pg_read_all_stats` see `sync_state`, so the check compares the names itself. Readers of logical changes and backups
-/// also receive the log, but nobody promotes them.
-const RECEIVERS: &str = "
-    SELECT current_setting('synchronous_standby_names') AS setting, coalesce(array_agg(name), '{}') AS receivers,
-           coalesce(array_agg(name) FILTER (WHERE is_replica), '{}') AS replicas
-    FROM (SELECT coalesce(application_name, '') AS name, application_name NOT IN ('pg_basebackup', 'pg_receivewal')
-                 AND NOT EXISTS (SELECT FROM pg_replication_slots WHERE slot_type = 'logical' AND active_pid = pid) AS is_replica
-          FROM pg_stat_replication) receivers";
-
-pub(super) async fn check(pool: &Pool) -> Result<Verdict, BackendError> {
-    let row = pool.row(RECEIVERS, Vec::new()).await?;
-    let [receivers, replicas] = ["receivers", "replicas"].map(|names| row.get::<Vec<&str>>(names));
-    Ok(judge(row.get("setting")?, &receivers?, &replicas?))
+/// Only roles with `pg_read_all_stats` see `sync_state`, so the check compares the names itself.
+pub(super) fn check(look: &Look, exempt: &NeverPromoted) -> Verdict {
+    fn name(receiver: &Receiver) -> &str {
+        receiver.name.as_deref().unwrap_or(receiver.label())
+    }
+    let connected = || look.receivers.iter().filter(|it| it.process.is_some());
+    let receivers: Vec<_> = connected().map(name).collect();
+    let replicas: Vec<_> = connected()
+        .filter(|it| exempt.counts(it))
+        .map(name)
+        .collect();
+    judge(&look.synchronous_names, &receivers, &replicas)
 }
 
 fn judge(setting: &str, receivers: &[&str], replicas: &[&str]) -> Verdict {
-    let (awaited, listed) = parse(setting);
+    let (awaited, listed) = parse_synchronous_names(setting);
     let is_listed =
         |name: &&str| (listed.iter()).any(|it| it == "*" || it.eq_ignore_ascii_case(name));
     let candidates = receivers.iter().copied().filter(is_listed).count();
@@ -29,7 +29,8 @@ fn judge(setting: &str, receivers: &[&str], replicas: &[&str]) -> Verdict {
     } else if listed.is_empty() {
         problem(
             "replication is asynchronous, so after a failover two calls can hold the same lock, \
-             and results and marks can be lost; set synchronous_standby_names",
+             and results can be lost, as can the marks of calls without \"refuse\"; set \
+             synchronous_standby_names",
         )
     } else if replicas.iter().all(is_listed) && candidates <= awaited {
         Ok("commits wait for every replica".to_owned())
@@ -37,26 +38,11 @@ fn judge(setting: &str, receivers: &[&str], replicas: &[&str]) -> Verdict {
         problem(format!(
             "commits don't wait for all replicas ({}), because synchronous_standby_names is \
              {setting}; if a lagging replica is promoted, two calls can hold the same lock, and \
-             results and marks can be lost; configure failover to promote only a replica that \
+             results can be lost; configure failover to promote only a replica that \
              has confirmed the last commit",
             replicas.join(", ")
         ))
     }
-}
-
-/// Reads `[FIRST | ANY] number (names)` or `names`: for how many receivers a commit waits, and which ones count.
-fn parse(setting: &str) -> (usize, Vec<String>) {
-    let list = (setting.trim().strip_suffix(')')).and_then(|rest| rest.split_once('('));
-    let (method, list) = list.unwrap_or(("", setting));
-    let number = method.trim_matches(|c: char| !c.is_ascii_digit()).parse();
-    let mut is_quoted = false;
-    let names = list.split(|c| {
-        is_quoted ^= c == '"';
-        c == ',' && !is_quoted
-    });
-    let names = names.map(str::trim).filter(|name| !name.is_empty());
-    let names = names.map(|name| name.trim_matches('"').replace("\"\"", "\""));
-    (number.unwrap_or(1), names.collect())
 }
 
 #[cfg(test)]

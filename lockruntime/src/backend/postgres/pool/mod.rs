@@ -20,6 +20,7 @@ use super::connection::Connection;
 use super::failure::{self, Failure};
 use super::queue::{Kind, Queue};
 use super::server_clock::ServerClock;
+use super::standbys::Grants;
 use super::value::{Id, Row, Value, odd};
 use crate::backend::Notifier;
 use crate::backend::patience::MinWait;
@@ -41,6 +42,9 @@ use stuck::Trouble;
 pub(super) const IDLE_CHECKS: Duration = Duration::from_secs(20);
 /// How long the requests of operators may take.
 const OPERATOR_TIMEOUT: Duration = Duration::from_secs(5);
+/// A request shortens the pause before the next attempt to connect to this. It is longer than on
+/// Redis, because each refused login costs the server a process.
+const PAUSE_UNDER_DEMAND: Duration = Duration::from_millis(200);
 const CLOCK: &str = "SELECT (date_part('epoch', clock_timestamp()) * 1000000)::bigint AS now";
 
 pub(super) struct Pool {
@@ -51,12 +55,15 @@ pub(super) struct Pool {
     queue: Mutex<Queue>,
     /// Wakes the idle connections.
     work: Notify,
+    /// A request has found the pool down.
+    demand: Notify,
     /// The server has never rejected the name of a prepared statement.
     names_work: AtomicBool,
     state: watch::Sender<State>,
     clock: Mutex<ServerClock>,
     /// Held while a spare connection is being opened.
     spare: tokio::sync::Mutex<SparePause>,
+    pub(super) grants: Grants,
 }
 
 #[derive(Default)]
@@ -84,10 +91,12 @@ impl Pool {
             min_wait,
             queue: Mutex::default(),
             work: Notify::new(),
+            demand: Notify::new(),
             names_work: AtomicBool::new(true),
             state: watch::Sender::default(),
             clock: Mutex::default(),
             spare: tokio::sync::Mutex::default(),
+            grants: Grants::default(),
         }
     }
 
@@ -117,6 +126,7 @@ impl Pool {
     /// Waits until there is a connection, or an attempt to connect has failed.
     pub(super) async fn ready(&self) -> Result<(), BackendError> {
         if self.state.borrow().open == 0 {
+            self.demand.notify_one();
             self.until(|state| state.open > 0 || state.outage.is_some())
                 .await;
         }
@@ -188,6 +198,14 @@ impl Pool {
         Ok(pending.rows().await?)
     }
 
+    /// Runs a statement that looks at the standbys.
+    pub(super) async fn look(&self, sql: &'static str) -> Result<Vec<Row>, BackendError> {
+        self.ready().await?;
+        let wait = Wait::new(OPERATOR_TIMEOUT);
+        let mut pending = Pending::new(self, Kind::Look(sql), Id::default(), Vec::new(), wait);
+        Ok(pending.rows().await?)
+    }
+
     /// Runs a statement of its own that returns one row.
     pub(super) async fn row(
         &self,
@@ -237,7 +255,13 @@ impl Pool {
                 // which would look like its end.
                 Err(_) => {}
             }
-            clock::sleep(pauses.advance()).await;
+            let pause = pauses.advance();
+            if place == 0 && pause > PAUSE_UNDER_DEMAND {
+                clock::sleep(PAUSE_UNDER_DEMAND).await;
+                clock::within(pause - PAUSE_UNDER_DEMAND, self.demand.notified()).await;
+            } else {
+                clock::sleep(pause).await;
+            }
         }
     }
 

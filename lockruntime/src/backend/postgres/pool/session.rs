@@ -13,12 +13,19 @@ use crate::backend::postgres::activity::STILL_WORKING;
 use crate::backend::postgres::connection::{Connection, show_warnings};
 use crate::backend::postgres::failure::Failure;
 use crate::backend::postgres::queue::{Job, Kind};
+use crate::backend::postgres::standbys::look::server_id;
 use crate::backend::postgres::value::{Row, Value};
 use crate::error::BackendErrorKind;
 use crate::os::clock::{self, Moment};
 use crate::os::mutex::lock;
 use crate::stored::LARGE_RESULT;
 use crate::timing::transfer_time;
+
+/// What the pool's `Grants` need to know of a grant.
+const ORIGIN: &str = concat!(
+    server_id!(),
+    " AS server, current_setting('synchronous_standby_names') <> '' AS is_synchronous, "
+);
 
 pub(super) struct Session<'a> {
     pool: &'a Pool,
@@ -196,6 +203,10 @@ impl<'a> Session<'a> {
                 let sql = format!("{} {sql}", self.tag);
                 return self.connection.query(&sql, first).await;
             }
+            Kind::Look(sql) => {
+                let sql = format!("{} {sql}", self.tag);
+                return (self.connection.send(&sql, &[], Some(&self.pool.names_work))).await;
+            }
             Kind::Probe => {
                 let sql = format!("{} {STILL_WORKING}", self.tag);
                 return self.connection.query(&sql, first).await;
@@ -210,13 +221,14 @@ impl<'a> Session<'a> {
         } else {
             ""
         };
+        let origin = if kind == Kind::Acquire { ORIGIN } else { "" };
         let column = |place| batch.iter().map(|job| job.values.get(place)).collect();
         let columns: Vec<Vec<Option<&Value>>> = (0..first.len()).map(column).collect();
         let mutex_wait = Value::time(mutex_wait(batch, clock::now()));
         let mut arguments: Vec<(&(dyn ToSql + Sync), _)> = vec![(&mutex_wait, Type::INT8)];
         let tag = self.tag;
         let mut sql = format!(
-            "{tag} SELECT * FROM lockruntime.{function}(CASE WHEN {}{rights} THEN $1 END",
+            "{tag} SELECT {origin}* FROM lockruntime.{function}(CASE WHEN {}{rights} THEN $1 END",
             show_warnings!()
         );
         for (column, value) in columns.iter().zip(first) {

@@ -43,6 +43,7 @@ impl Proof for RedisProof {
         &self,
         record: &Arc<str>,
         ticket: OwnerToken,
+        _since: Moment,
         limit: Duration,
     ) -> Option<BoxFuture<Result<(), BackendError>>> {
         let shared = self.0.upgrade();

@@ -1,0 +1,116 @@
+//! Whom calls with `"refuse"` wait for, and who will pause them.
+
+use std::time::Duration;
+
+use super::{Verdict, problem};
+use crate::backend::postgres::pool::Pool;
+use crate::backend::postgres::standbys::look::{Look, Receiver};
+use crate::backend::postgres::standbys::rule::{self, Obstacle};
+use crate::backend::postgres::standbys::{NeverPromoted, Standbys};
+use crate::error::BackendError;
+use crate::os::clock;
+
+/// A standby that lags by more counts as a problem.
+const LONGEST_LAG: Duration = Duration::from_secs(2);
+
+/// Looks again until the standbys have reached the first look's position, as a payment does.
+pub(super) async fn await_standbys(
+    pool: &Pool,
+    standbys: &Standbys,
+) -> Result<(Look, u64), BackendError> {
+    let exempt = &standbys.never_promoted;
+    let give_up = clock::now() + LONGEST_LAG;
+    let mut look = standbys.looker.look(pool).await?;
+    let target = look.position;
+    while !rule::is_synchronous(&look, exempt)
+        && let Some(Obstacle::Behind(_)) = rule::find_obstacle(&look, exempt, target)
+        && clock::now() < give_up
+    {
+        clock::sleep(LONGEST_LAG / 40).await;
+        look = standbys.looker.look(pool).await?;
+    }
+    Ok((look, target))
+}
+
+pub(super) fn check(look: &Look, exempt: &NeverPromoted, target: u64) -> Verdict {
+    let is_synchronous = rule::is_synchronous(look, exempt);
+    let is_connected = |it: &Receiver| it.process.is_some();
+    let awaited = list(look, |it| is_connected(it) && exempt.counts(it));
+    let obstacle = if is_synchronous {
+        None
+    } else {
+        rule::find_obstacle(look, exempt, target)
+    };
+    let mut sentences = vec![match (obstacle, &awaited) {
+        (Some(obstacle), _) => describe_stop(obstacle, look),
+        (None, _) if is_synchronous => {
+            "calls with \"refuse\" start at once, because commits are synchronous".to_owned()
+        }
+        (None, None) => "calls with \"refuse\" wait for no standby".to_owned(),
+        (None, Some(awaited)) => format!(
+            "calls with \"refuse\" wait for {awaited}, and pause while a standby lags or hangs"
+        ),
+    }];
+    // A receiver that only its `application_name` exempts leaves a slot that still counts.
+    let leaves_slot =
+        |it: &Receiver| it.is_physical && it.keeps_slot && !exempt.exempts(it.label());
+    if !is_synchronous && let Some(slots) = list(look, |it| is_connected(it) && leaves_slot(it)) {
+        sentences.push(format!(
+            "They also pause {} while {slots} is away and no other standby is connected. So add \
+             the slot of each read replica or backup that no failover promotes to \
+             LOCK_NEVER_PROMOTED",
+            rule::describe_absence(look)
+        ));
+    }
+    if let Some(slots) = list(look, |it| !is_connected(it) && exempt.counts(it)) {
+        sentences.push(format!(
+            "Unused slots that pause them unless a standby is connected or commits are \
+             synchronous: {slots}"
+        ));
+    }
+    if let Some(slots) = list(look, |it| !is_connected(it) && !exempt.counts(it)) {
+        sentences.push(format!("Unused slots that don't count: {slots}"));
+    }
+    if let Some(others) = list(look, |it| is_connected(it) && !exempt.counts(it)) {
+        sentences.push(format!("Receivers that don't count: {others}"));
+    }
+    let needs_details = |it: &Receiver| {
+        let is_exempt = it.name.as_deref().is_some_and(|name| exempt.exempts(name));
+        it.shows_details && it.is_physical && it.slot.is_none() && !is_exempt
+    };
+    if !is_synchronous && let Some(slotless) = list(look, needs_details) {
+        sentences.push(format!(
+            "Your service's role needs pg_read_all_stats too, because there is no slot for \
+             {slotless}"
+        ));
+    }
+    sentences.push(format!(
+        "This was judged as the role {}, with {exempt}; use your service's URL and variable",
+        look.role
+    ));
+    let text = sentences.join(". ");
+    if obstacle.is_some() {
+        problem(text)
+    } else {
+        Ok(text)
+    }
+}
+
+fn describe_stop(obstacle: Obstacle<'_>, look: &Look) -> String {
+    let effect = match obstacle {
+        Obstacle::Hidden(_) => "fail",
+        Obstacle::Behind(_) | Obstacle::Away(_) => "are paused",
+    };
+    format!(
+        "calls with \"refuse\" {effect}, because {}",
+        obstacle.describe(look)
+    )
+}
+
+/// The labels of the selected receivers, if there are any.
+fn list(look: &Look, is_selected: impl Fn(&Receiver) -> bool) -> Option<String> {
+    let selected = look.receivers.iter().filter(|it| is_selected(it));
+    let mut labels: Vec<_> = selected.map(Receiver::label).collect();
+    labels.sort_unstable();
+    (!labels.is_empty()).then(|| labels.join(", "))
+}
