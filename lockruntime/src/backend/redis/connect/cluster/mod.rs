@@ -14,6 +14,7 @@
 //!
 //! Dropping `run` at any point is safe. Calls then time out by themselves.
 
+mod probe_key;
 mod slots;
 mod topology_probe;
 
@@ -49,8 +50,6 @@ const LAST_PAUSE: Duration = Duration::from_millis(250);
 const QUIET_PAUSE: Duration = Duration::from_secs(10);
 /// How often `lockctl` checks whether the first query for the map has finished.
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
-/// How many keys to try to find one in a slot of a given server.
-const PROBES: u32 = 50_000;
 
 /// A cluster. See the [module](self).
 pub(crate) struct Cluster {
@@ -184,7 +183,7 @@ impl Cluster {
         let slots = Arc::clone(&self.slots);
         let ids = (!self.probe.is_seed(address)).then(|| Arc::clone(&self.probe.ids));
         let supervisor = Supervisor::new(Source::Server(Box::new(endpoint))).of_cluster(
-            Box::new(move |prefix| probe(&slots.borrow(), &own, prefix)),
+            Box::new(move |prefix| probe_key::build(&slots.borrow(), &own, prefix)),
             Arc::clone(&self.refresh),
             ids,
         );
@@ -426,17 +425,6 @@ impl RoundTrips {
             manager.round_trip(all.values().copied().max().unwrap_or_default());
         })
     }
-}
-
-/// A key in a slot of this server that no lock has: locks' keys contain `%` only before two hexadecimal digits.
-fn probe(slots: &Slots, address: &str, prefix: &str) -> String {
-    (0..PROBES)
-        .map(|number| format!("{prefix}%!{number}"))
-        .find(|key| {
-            let master = slots.master_of(slot_of(key));
-            master.is_some_and(|master| **master == *address)
-        })
-        .unwrap_or_else(|| prefix.to_owned())
 }
 
 /// The server at `host:port`, with the user and settings of `server`. The host can contain colons too.

@@ -113,6 +113,16 @@ impl Slots {
         moved.or_else(|| self.in_ranges(slot))
     }
 
+    /// One of this master's slots, which `choice` selects. `None` if it has none.
+    pub(super) fn pick_slot(&self, address: &str, choice: usize) -> Option<u16> {
+        let ranges = self.ranges.iter().filter(|(_, _, at)| **at == *address);
+        let listed = ranges.flat_map(|(first, last, _)| *first..=*last);
+        let candidates = listed.chain(self.moved.keys().copied());
+        let skipped = choice.checked_rem(candidates.clone().count())?;
+        let mut in_turn = candidates.clone().skip(skipped).chain(candidates);
+        in_turn.find(|slot| self.master_of(*slot).is_some_and(|at| **at == *address))
+    }
+
     /// Takes a new map, and keeps the single slots of invariant 3. Returns whether anything changed.
     pub(super) fn learn(&mut self, mut found: Self) -> bool {
         let servers = found.servers();
