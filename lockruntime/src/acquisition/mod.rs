@@ -363,6 +363,10 @@ impl Acquisition {
         lock(&self.state).is_releasing()
     }
 
+    pub(crate) fn has_needless_mark(&self) -> bool {
+        lock(&self.state).has_needless_mark(&self.spec)
+    }
+
     /// Never blocks, because the exiting thread may hold the mutex.
     pub(crate) fn exit_state(&self) -> ExitState {
         try_lock(&self.state).map_or(ExitState::HIDDEN, |state| state.exit_state())

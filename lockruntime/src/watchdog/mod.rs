@@ -72,6 +72,9 @@ use table::TableState;
 use thread::{Message, Thread};
 pub(crate) use work::Work;
 
+/// Log collectors cut long lines off.
+const KEYS_PER_WARNING: usize = 50;
+
 /// The settings of a watchdog.
 pub(crate) struct Settings {
     pub(crate) process: ProcessId,
@@ -345,6 +348,22 @@ impl Watchdog {
             drop(ended.await);
         }
         self.0.shared.has_shut_down.store(true, Ordering::Relaxed);
+        self.report_needless_marks();
+    }
+
+    /// Only this process knows that these marks had no effect, so it names each of them.
+    fn report_needless_marks(&self) {
+        let mut calls = self.0.shared.table.all();
+        calls.retain(|call| call.has_needless_mark());
+        for some in calls.chunks(KEYS_PER_WARNING) {
+            let keys = some.iter().map(|call| call.spec.key.logged().to_string());
+            telemetry::advise(&format!(
+                "if the process exits now, these keys may keep a mark, although their functions \
+                 never started or failed without an effect: {}. Their retries then count as \
+                 interrupted, so resolve those that `lockctl ls --interrupted` lists",
+                keys.collect::<Vec<_>>().join(", ")
+            ));
+        }
     }
 }
 

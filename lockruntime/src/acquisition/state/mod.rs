@@ -253,6 +253,14 @@ impl State {
         matches!(&self.phase, Phase::Leaving(leaving) if leaving.cleanup == Cleanup::Release)
     }
 
+    /// Whether the backend has yet to remove the mark of an attempt that had no effect.
+    pub(super) fn has_needless_mark(&self, spec: &CallSpec) -> bool {
+        let Phase::Leaving(leaving) = &self.phase else {
+            return false;
+        };
+        leaving.needed_until > Moment::ZERO && self.mark_end(spec) == Some(AttemptEnd::Failed)
+    }
+
     pub(super) fn exit_state(&self) -> ExitState {
         match &self.phase {
             Phase::Acquiring { .. }
