@@ -58,11 +58,7 @@ impl RedisServer {
     /// On Linux, its `fsync` returns at once, so don't use it to measure that setting.
     #[must_use]
     pub fn start_durable() -> Self {
-        let mut settings = Settings::default().append_only();
-        // The file survives `kill -9` without `fsync`, which can stall for hundreds of milliseconds
-        // while other suites write to the same disk.
-        settings.skips_fsync = cfg!(target_os = "linux");
-        Self::with(settings)
+        Self::with(Settings::default().durable())
     }
 
     /// Starts a durable replica of the server at this port, and waits until it is in sync and has
@@ -394,10 +390,13 @@ impl RedisServer {
         if self.settings.own_disk {
             command.env("LD_PRELOAD", disk::build_library(self.folder.path()));
         } else if self.settings.skips_fsync {
-            command.env(
-                "LD_PRELOAD",
-                disk::write_skipping_library(self.folder.path()),
-            );
+            let mut libraries = disk::write_skipping_library(self.folder.path()).into_os_string();
+            let of_clock = command.get_envs().find(|(name, _)| *name == "LD_PRELOAD");
+            if let Some((_, Some(library))) = of_clock {
+                libraries.push(":");
+                libraries.push(library);
+            }
+            command.env("LD_PRELOAD", libraries);
         }
         let process = Child::start(command).unwrap_or_else(|error| panic!("{}", missing(&error)));
         self.process = Some(process);

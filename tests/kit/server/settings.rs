@@ -51,6 +51,14 @@ impl Settings {
         self
     }
 
+    /// An append-only file with `appendfsync always`, whose `fsync` returns at once on Linux. The file
+    /// survives `kill -9` without it, and it can stall for hundreds of milliseconds on a busy disk.
+    #[must_use]
+    pub fn durable(mut self) -> Self {
+        self.skips_fsync = cfg!(target_os = "linux");
+        self.append_only()
+    }
+
     /// The default user's password.
     #[must_use]
     pub fn password(mut self, password: &str) -> Self {

@@ -211,11 +211,11 @@ async fn a_missing_permission_to_wait_is_reported_before_there_is_a_replica() {
 }
 
 #[test]
-fn doctor_checks_the_settings_and_permissions_of_a_replica_and_advises_a_second_one() {
+fn doctor_checks_the_settings_and_permissions_of_a_replica() {
     let (master, replica) = RedisServer::start_replicated();
     let text = doctor(&master.url());
     assert!(
-        text.contains("Keep two") && text.contains("no problems"),
+        !text.contains("Keep two") && text.contains("no problems"),
         "{text}"
     );
     assert!(!doctor(&replica.url()).contains("refuse"));

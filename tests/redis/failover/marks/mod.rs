@@ -1,6 +1,10 @@
-//! A call that refuses only starts once a replica that a failover would prefer has its mark.
+//! A call that refuses only starts once the replicas have its mark.
 
+mod doctor;
+mod followers;
+mod partitions;
 mod promotions;
+mod restarts;
 
 use std::assert_matches;
 use std::sync::atomic::{AtomicU32, Ordering::SeqCst};
@@ -51,7 +55,8 @@ impl Bank {
     }
 
     /// Asserts that a payment fails before its function, and leaves nothing on its master.
-    async fn assert_unconfirmed(&self, locks: &LockManager, master: &Raw, key: &str) {
+    /// Returns its error's text.
+    async fn assert_unconfirmed(&self, locks: &LockManager, master: &Raw, key: &str) -> String {
         let before = self.charges();
         let error = self.pay_within(locks, key, BRIEFLY).await.unwrap_err();
         assert_matches!(error, LockError::NotReplicated { .. });
@@ -61,6 +66,7 @@ impl Bank {
             !master.has(&marks(key)) && !master.has(&wire::record(key))
         })
         .await;
+        format!("{error:#}")
     }
 }
 
@@ -278,4 +284,27 @@ async fn a_replica_that_returns_after_a_reconnection_counts_at_once() {
     master.await_replicas(1);
     replica.pause();
     bank.assert_unconfirmed(&locks, &raw, "new").await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_shutdown_names_the_keys_whose_marks_it_could_not_remove() {
+    let (master, mut replica) = RedisServer::start_replicated();
+    let raw = master.raw();
+    let locks = checked(&master.url()).build().unwrap();
+    let bank = Bank::default();
+    bank.pay(&locks, "shutdown:paid").await.unwrap();
+    replica.pause();
+    let refuse_writes = async {
+        await_mark(&raw, "shutdown:unpaid").await;
+        raw.run::<()>(&["CONFIG", "SET", "min-replicas-to-write", "2"]);
+    };
+    tokio::select! {
+        paid = bank.pay(&locks, "shutdown:unpaid") => panic!("{paid:?}"),
+        () = refuse_writes => {}
+    }
+    locks.shutdown(timing::millis(300)).await;
+    assert!(raw.has(&marks("shutdown:unpaid")));
+    let mut warnings = logs::warnings_about(&["may keep a mark"]);
+    warnings.retain(|line| line.contains("shutdown:"));
+    assert_matches!(&warnings[..], [one] if one.contains("effect: shutdown:unpaid."));
 }

@@ -8,14 +8,14 @@ use tests::{RedisServer, timing};
 
 use super::{Bank, await_mark, checked};
 
-const KEY: &str = "boleto:marked";
+pub(super) const KEY: &str = "boleto:marked";
 
-fn durable() -> Settings {
-    Settings::default().append_only()
+pub(super) fn durable() -> Settings {
+    Settings::default().durable()
 }
 
 /// A replica is only promoted with a finished file, or the calls would be refused for that.
-fn await_files(topology: &impl Topology) {
+pub(super) fn await_files(topology: &impl Topology) {
     for server in topology.servers() {
         let raw = server.raw();
         timing::block_until("the file is written", timing::timeout(), || {
@@ -25,7 +25,7 @@ fn await_files(topology: &impl Topology) {
     }
 }
 
-fn start_sentinel() -> Sentinel {
+pub(super) fn start_sentinel() -> Sentinel {
     let sentinel = Sentinel::with(&durable(), &Settings::default(), &[]);
     sentinel.servers()[0].await_replicas(2);
     await_files(&sentinel);
@@ -33,23 +33,33 @@ fn start_sentinel() -> Sentinel {
 }
 
 /// Returns the cluster, the master of [`KEY`], and that master's replica.
-fn start_cluster() -> (Cluster, usize, usize) {
+pub(super) fn start_cluster() -> (Cluster, usize, usize) {
     let cluster = Cluster::with(&durable());
     let master = cluster.master_of(KEY);
     let replica = cluster.replica_of(master).unwrap();
     cluster.servers()[master].await_replicas(1);
-    // A new replica is only listed once the cluster's gossip has brought its offset.
-    let raw = cluster.servers()[master].raw();
-    let id: String = cluster.servers()[replica].raw().run(&["CLUSTER", "MYID"]);
-    timing::block_until("the master lists its replica", timing::timeout(), || {
-        format!("{:?}", raw.run::<redis::Value>(&["CLUSTER", "SLOTS"])).contains(&id)
-    });
+    await_listed(&cluster, master, replica);
     await_files(&cluster);
     (cluster, master, replica)
 }
 
+/// A new replica is only listed once the cluster's gossip has brought its offset.
+pub(super) fn await_listed(cluster: &Cluster, master: usize, replica: usize) {
+    let raw = cluster.servers()[master].raw();
+    let ids = [master, replica].map(|it| {
+        cluster.servers()[it]
+            .raw()
+            .run::<String>(&["CLUSTER", "MYID"])
+    });
+    timing::block_until("the master lists its replica", timing::timeout(), || {
+        let ranges: Vec<redis::Value> = raw.run(&["CLUSTER", "SLOTS"]);
+        let mut ranges = ranges.iter().map(|range| format!("{range:?}"));
+        ranges.any(|range| ids.iter().all(|id| range.contains(id)))
+    });
+}
+
 /// The replica loses its master, which forgets it, but it stays up and can be promoted.
-fn cut_link(replica: &RedisServer) {
+pub(super) fn cut_link(replica: &RedisServer) {
     let raw = replica.raw();
     raw.run::<()>(&["CONFIG", "SET", "masteruser", "nobody"]);
     raw.run::<()>(&["CONFIG", "SET", "masterauth", "wrong"]);
@@ -203,4 +213,47 @@ async fn a_queued_call_follows_its_slot_to_a_master_whose_replica_confirms() {
     };
     join(bank.pay(&locks, KEY), resharding).await.0.unwrap();
     assert_eq!(bank.charges(), 1);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_replica_that_the_sentinels_hide_counts_while_it_is_cut_off() {
+    let hidden = durable().line("replica-announced no");
+    let sentinel = Sentinel::with(&hidden, &Settings::default(), &[]);
+    for raw in sentinel.sentinels.iter().map(RedisServer::raw) {
+        timing::block_until("the sentinel hides both", timing::timeout(), || {
+            raw.run::<Vec<Vec<String>>>(&["SENTINEL", "REPLICAS", MASTER])
+                .is_empty()
+        });
+    }
+    let locks = checked(&sentinel.url_in(ENVIRONMENT)).build().unwrap();
+    let bank = Bank::default();
+    bank.pay(&locks, "early").await.unwrap();
+    sentinel.servers()[1..].iter().for_each(cut_link);
+    let raw = sentinel.servers()[0].raw();
+    // The first wait still asks for both replicas, so it would fail by any rule.
+    bank.assert_unconfirmed(&locks, &raw, "first").await;
+    let error = bank.assert_unconfirmed(&locks, &raw, KEY).await;
+    assert!(error.contains("replica-announced"), "{error}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_new_process_starts_no_payment_while_a_sentinel_promotes_a_replica() {
+    let mut sentinel = start_sentinel();
+    // The replicas refuse their promotion, so the failover stays in that state.
+    for raw in sentinel.servers()[1..].iter().map(RedisServer::raw) {
+        raw.run::<()>(&["ACL", "SETUSER", "default", "-slaveof", "-replicaof"]);
+    }
+    sentinel.sentinels[1].kill();
+    sentinel.sentinels[2].kill();
+    let leader = sentinel.sentinels[0].raw();
+    leader.run::<()>(&["SENTINEL", "SET", MASTER, "failover-timeout", "600000"]);
+    timing::block_until("it promotes a replica", timing::timeout(), || {
+        drop(leader.attempt::<()>(&["SENTINEL", "FAILOVER", MASTER]));
+        let fields: Vec<String> = leader.run(&["SENTINEL", "MASTER", MASTER]);
+        fields.iter().any(|field| field == "wait_promotion")
+    });
+    let locks = checked(&sentinel.url_in(ENVIRONMENT)).build().unwrap();
+    let raw = sentinel.servers()[0].raw();
+    let error = Bank::default().assert_unconfirmed(&locks, &raw, KEY).await;
+    assert!(error.contains("is promoting"), "{error}");
 }

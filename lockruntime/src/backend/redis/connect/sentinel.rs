@@ -38,7 +38,7 @@ use super::subscriber;
 use crate::backend::BackendErrorKind;
 use crate::backend::redis::durability::permissions::{HIDES_REPLICAS, IS_DEAF};
 use crate::backend::redis::durability::promotion::Replica;
-use crate::backend::redis::durability::replica_views::ReplicaViews;
+use crate::backend::redis::durability::replica_views::{Poll, ReplicaViews, View};
 use crate::backend::redis::reply::{self, field};
 use crate::backend::redis::server_error;
 use crate::net::lock_url::slipped::hide_password;
@@ -179,7 +179,19 @@ struct Reply {
     ids: Vec<String>,
     /// How many sentinels its group has, at least.
     group: usize,
-    replicas: Vec<Replica>,
+    /// The master's `run_id`, which is the same however a sentinel spells its address.
+    run_id: Option<String>,
+    view: View,
+}
+
+impl Reply {
+    /// Whether both name one server. The epoch matters, because the leader of a failover already
+    /// gives the new master's address while it shows the old one's id.
+    fn agrees_with(&self, other: &Self) -> bool {
+        let has_same_id = self.run_id.is_some() && self.run_id == other.run_id;
+        self.master.address == other.master.address
+            || (has_same_id && self.master.epoch == other.master.epoch)
+    }
 }
 
 /// The masters that different sentinels name, and how many sentinels there are (invariant 2). `addresses`: how many were queried.
@@ -330,13 +342,14 @@ impl Sentinels {
         let sentinels = self.sentinels();
         let queries = sentinels.iter().map(|one| self.query(one)).collect();
         let min_wait = self.sentinel.min_wait;
+        let asked_at = clock::now();
         let (replies, failure) = self.queries.run(queries, STRAGGLERS, min_wait).await;
         let replied = replies.len();
         let masters: Vec<_> = replies.into_iter().flatten().collect();
         let ids = masters.iter().flat_map(|reply| &reply.ids);
         self.ids.learn(ids.cloned());
         self.ids.report_strangers(&self.name);
-        self.learn_replicas(&masters, sentinels.len());
+        self.learn_replicas(&masters, asked_at);
         if masters.is_empty() {
             return Err(match failure {
                 _ if replied > 0 => Failure::UnknownMaster,
@@ -354,18 +367,30 @@ impl Sentinels {
     }
 
     /// Keeps what these replies say about the replicas of the newest master.
-    fn learn_replicas(&self, replies: &[Reply], addresses: usize) {
-        let (masters, sentinels) = votes(replies, addresses);
+    fn learn_replicas(&self, replies: &[Reply], asked_at: Moment) {
         let known = self.known.borrow().master();
-        let Some(Master { address, .. }) = newest(known.into_iter().chain(masters.clone())).pop()
-        else {
-            return self.replicas.distrust();
+        let named = replies.iter().map(|reply| reply.master.clone());
+        // If the newest master has several spellings, the first is the one that we connect to.
+        let masters = newest(known.into_iter().chain(named));
+        let Some(Master { address, .. }) = masters.first() else {
+            return;
         };
-        let votes = masters.iter().filter(|it| it.address == address).count();
-        let agreeing = replies.iter().filter(|it| it.master.address == address);
-        let lists = agreeing.map(|it| it.replicas.clone()).collect();
+        let first = replies.iter().find(|it| it.master.address == *address);
+        let agrees = |reply: &&Reply| first.is_some_and(|first| first.agrees_with(reply));
+        let agreeing = replies.iter().filter(agrees);
+        let all: HashSet<_> = replies.iter().map(|reply| &reply.id).collect();
+        let voters: HashSet<_> = agreeing.clone().map(|reply| &reply.id).collect();
+        // Sentinels that we have never reached can elect a master too, so the whole group counts.
+        let group = replies.iter().map(|reply| reply.group).max();
+        let poll = Poll {
+            asked_at,
+            votes: voters.len(),
+            against: all.len() - voters.len(),
+            has_majority: group.is_some_and(|group| voters.len() > group / 2),
+        };
+        let views = agreeing.map(|reply| reply.view.clone()).collect();
         let (host, port) = address;
-        (self.replicas).learn(format!("{host}:{port}"), lists, votes > sentinels / 2);
+        self.replicas.learn(format!("{host}:{port}"), views, poll);
     }
 
     async fn query(&self, sentinel: &Endpoint) -> Result<Option<Reply>, Failure> {
@@ -418,6 +443,16 @@ impl Sentinels {
         // a sentinel that has just started knows no others, but its quorum shows that there are some
         let quorum = usize::try_from(number("quorum")).unwrap_or(usize::MAX);
         let group = (others.as_ref()).map_or(usize::MAX, |others| quorum.max(others.len() + 1));
+        let text = |name| field(fields, name).and_then(reply::text);
+        let view = View {
+            replicas: Replica::read_all(replicas, number("num-slaves")),
+            // A process that has just started or reconnected has missed `+selected-slave`.
+            is_promoting: matches!(
+                text("failover-state"),
+                Some("select_slave" | "send_slaveof_noone" | "wait_promotion")
+            ),
+            down_after: Duration::from_millis(number("down-after-milliseconds")),
+        };
         Ok(master.map(|address| Reply {
             master: Master {
                 address,
@@ -427,7 +462,8 @@ impl Sentinels {
             others: others.unwrap_or_default(),
             ids,
             group,
-            replicas: Replica::read_all(replicas),
+            run_id: text("runid").filter(|id| !id.is_empty()).map(str::to_owned),
+            view,
         }))
     }
 
@@ -449,6 +485,11 @@ impl Sentinels {
         let named = replies.iter().flat_map(|reply| &reply.others);
         *lock(&self.found) = named.cloned().collect();
         self.more.notify_one();
+    }
+
+    /// Queries the sentinels without waiting for the next regular check.
+    pub(crate) fn check_soon(&self) {
+        self.check.notify_one();
     }
 
     /// Completes when the server at `address` is no longer the master.
@@ -496,6 +537,8 @@ impl Sentinels {
         let mut sentinels = lock(&self.sentinels);
         if sentinels.iter().all(|one| one.address != sentinel.address) {
             sentinels.push(Arc::clone(sentinel));
+            // Its vote may complete the majority that a payment waits for.
+            self.check_soon();
         }
     }
 
@@ -653,7 +696,8 @@ mod tests {
             others: Vec::new(),
             ids: Vec::new(),
             group: 3,
-            replicas: Vec::new(),
+            run_id: None,
+            view: View::default(),
         };
         let count = |replies: &[Reply], addresses| {
             let (masters, sentinels) = votes(replies, addresses);

@@ -1,4 +1,4 @@
-//! Waits until a replica that a failover would prefer has a write, such as a call's mark.
+//! Waits until the replicas have a write, such as a call's mark.
 //!
 //! The supervisor's task sends all requests that have arrived as one batch, in one round trip:
 //!
@@ -14,6 +14,11 @@
 //! 4. No reply counts after its server has stopped being the master.
 //! 5. Only this task sends, and callers just await a channel. So a dropped call leaves no further
 //!    `WAIT` that would block the next batch.
+//! 6. After an idle time, the last `n` may include a replica that has since died. So the first wait
+//!    is short, and is repeated in full if its `n` still holds.
+//! 7. A replica that drops out may be on the other side of a partition, or just promoted. So while
+//!    a sentinel could promote one that hasn't confirmed, only what the sentinels have said since
+//!    then counts.
 
 use std::pin::pin;
 use std::time::Duration;
@@ -22,6 +27,7 @@ use futures_util::future;
 use redis::{Pipeline, RedisError, Value};
 use tokio::sync::{mpsc, oneshot};
 
+use super::laggard::{EXCUSED_FOR, Laggard};
 use super::permissions::{IS_DEAF, WAIT_IS_REFUSED};
 use super::promotion;
 use super::requests::{Request, Unconfirmed, Written};
@@ -30,17 +36,25 @@ use crate::backend::redis::connect::slot_of;
 use crate::backend::redis::connect::{Connection, SideConnection, Source, Supervisor};
 use crate::backend::redis::{info, keys, reply, server_error};
 use crate::backend::{BackendError, BackendErrorKind};
-use crate::os::clock::{self, millis_up};
+use crate::os::clock::{self, Moment, millis_up};
 use crate::os::mutex::lock;
 
 /// How long one batch waits. A replica that lags by more never confirms.
 const WAIT_LIMIT: Duration = Duration::from_secs(2);
-/// The limit while too few replicas are online. The batch then mostly waits for `n` to change.
+/// The limit while `n` is likely to change: after an idle time, or with too few replicas online.
 const SHORT_WAIT_LIMIT: Duration = Duration::from_millis(250);
+/// After this time without a batch, nothing that the last one has learned is relied on.
+const IDLE_AFTER: Duration = Duration::from_secs(1);
 const LARGEST_BATCH: usize = 4_096;
 /// The pause before a batch is repeated for a reason that only time removes.
 const PAUSE: Duration = Duration::from_millis(20);
 const TOUCH: &str = include_str!("../scripts/touch.lua");
+
+const BY_URL: &str = "Check INFO replication on the master and on each replica, and repair or stop \
+    one that lags or hangs";
+const IN_CLUSTER: &str = "A replica counts until the cluster marks it as failed, so check INFO \
+    replication on each, and repair or stop one that lags or has no link. If CLUSTER NODES lists one \
+    that has gone for good, run CLUSTER FORGET on each node";
 
 impl Supervisor {
     /// Waits for one batch. The caller limits the time.
@@ -81,6 +95,23 @@ impl Supervisor {
         }
     }
 
+    /// Says what to check while this master's writes stay unconfirmed.
+    pub(super) fn explain_pause(&self) -> String {
+        let mut advice = match &self.source {
+            Source::Server(_) if self.is_in_cluster() => IN_CLUSTER.to_owned(),
+            Source::Server(_) => BY_URL.to_owned(),
+            #[cfg(feature = "sentinel")]
+            Source::Master(sentinels) => match self.current() {
+                Some(connection) => sentinels.replicas.explain(connection.address()),
+                None => "There is no connection to the master".to_owned(),
+            },
+        };
+        for problem in self.list_sentinel_problems() {
+            advice = format!("{advice}. Also, {problem}");
+        }
+        advice
+    }
+
     /// Sends batches, forever. A new connection fails the current batch.
     pub(crate) async fn send_confirmations(&self) {
         let Some(mut requests) = lock(&self.confirmations.receiver).take() else {
@@ -108,8 +139,13 @@ struct Batches<'a> {
     needed: usize,
     have: usize,
     online: usize,
-    /// Whether a replica has ever confirmed a batch that needed one.
-    has_confirmed: bool,
+    /// How many replicas the last reply to `CLUSTER SLOTS` has listed.
+    listed: usize,
+    laggard: Laggard,
+    /// When the last batch got its reply.
+    replied_at: Option<Moment>,
+    /// When a replica may last have dropped out (invariant 7).
+    dropped_at: Moment,
     is_paused: bool,
 }
 
@@ -122,7 +158,10 @@ impl<'a> Batches<'a> {
             needed: 0,
             have: 0,
             online: 0,
-            has_confirmed: false,
+            listed: 0,
+            laggard: Laggard::default(),
+            replied_at: None,
+            dropped_at: Moment::ZERO,
             is_paused: false,
         }
     }
@@ -160,7 +199,11 @@ impl<'a> Batches<'a> {
         }
         commands.add_command(build_write(&last));
         let asked = self.needed;
-        let limit = if asked > self.online {
+        // Invariant 6.
+        let was_idle = self
+            .replied_at
+            .is_none_or(|at| clock::now().since(at) > IDLE_AFTER);
+        let limit = if was_idle || asked > self.online {
             SHORT_WAIT_LIMIT
         } else {
             WAIT_LIMIT
@@ -168,8 +211,9 @@ impl<'a> Batches<'a> {
         if asked > 0 {
             commands.cmd("WAIT").arg(asked).arg(millis_up(limit));
         }
-        // This reply can be large, and only matters while no replica confirms.
-        let asks_for_slots = self.supervisor.is_in_cluster() && self.have == 0;
+        // This reply can be large, so a busy master is spared while just its listed replicas confirm.
+        let is_steady = !was_idle && self.have > 0 && self.have == self.listed;
+        let asks_for_slots = self.supervisor.is_in_cluster() && !is_steady;
         if asks_for_slots {
             commands.cmd("CLUSTER").arg("SLOTS");
         }
@@ -211,7 +255,10 @@ impl<'a> Batches<'a> {
         } else {
             0
         };
-        let slots = asks_for_slots.then(&mut next);
+        #[cfg(feature = "cluster")]
+        if asks_for_slots {
+            self.listed = promotion::count_listed(&next(), slot_of(&last.record));
+        }
         let info = next().extract_error();
         let info = info.map_err(|error| server_error::failed(address, error))?;
         let info = redis::from_redis_value::<String>(info).unwrap_or_default();
@@ -221,58 +268,108 @@ impl<'a> Batches<'a> {
         if is_replica || self.connection.is_retired() {
             return Err(server_error::replica(address));
         }
+        let now = clock::now();
+        self.replied_at = Some(now);
+        if was_idle {
+            self.dropped_at = now;
+        }
         // Invariant 3.
-        let Some(needed) = self.count_needed(&info, slots.as_ref(), &last.record) else {
+        let Some(minimum) = self.count_minimum(&info) else {
+            // Each failover comes here for a moment, which is no reason for a warning.
+            if !self.refresh_sentinels() && now.since(self.dropped_at) > WAIT_LIMIT {
+                return Err(self.report_pause("can't be relied on at the moment"));
+            }
             clock::sleep(PAUSE).await;
             return Ok(false);
         };
-        self.needed = needed;
-        self.online = promotion::count_online(&info);
+        self.update_needed(&info, minimum, limit == WAIT_LIMIT, now);
         // An old master's remaining replica confirms marks until it follows the new one.
-        if needed > 0 && self.supervisor.misses_failovers() {
+        if self.needed > 0 && self.supervisor.misses_failovers() {
             let message = format!("Redis at {address}: {IS_DEAF}");
             return Err(BackendError::new(BackendErrorKind::Permission, message));
         }
-        self.conclude(asked)
-    }
-
-    /// `None` until the sentinels have named this master.
-    #[cfg_attr(
-        not(all(feature = "cluster", feature = "sentinel")),
-        expect(unused_variables, reason = "only some topologies need them")
-    )]
-    fn count_needed(&self, info: &str, slots: Option<&Value>, record: &str) -> Option<usize> {
-        let has_confirmed = self.has_confirmed;
-        match &self.supervisor.source {
-            #[cfg(feature = "cluster")]
-            Source::Server(_) if self.supervisor.is_in_cluster() => Some(
-                promotion::count_needed_in_cluster(info, slots, slot_of(record)),
-            ),
-            Source::Server(_) => Some(promotion::count_needed_by_url(info)),
-            #[cfg(feature = "sentinel")]
-            Source::Master(sentinels) => {
-                (sentinels.replicas).count_needed(self.connection.address(), info, has_confirmed)
-            }
-        }
-    }
-
-    fn conclude(&mut self, asked: usize) -> Result<bool, BackendError> {
         let Self { have, needed, .. } = *self;
+        // Invariant 7.
+        if needed < self.count_candidates() && self.refresh_sentinels() {
+            clock::sleep(PAUSE).await;
+            return Ok(false);
+        }
         if have >= needed {
-            self.has_confirmed |= needed > 0;
             self.is_paused = false;
             return Ok(true);
         }
-        if asked < needed {
+        if asked < needed || was_idle {
             return Ok(false);
         }
-        let mut problem = format!(
-            "has its latest writes on only {have} of the {needed} replicas that a failover needs; \
-             check INFO replication on each, and keep two replicas, so that one may fail"
-        );
-        for advice in self.supervisor.list_sentinel_problems() {
-            problem = format!("{problem}. Also, {advice}");
+        Err(self.report_pause(&format!(
+            "has its latest writes on only {have} of the {needed} replicas that a failover needs"
+        )))
+    }
+
+    /// `None` unless the sentinels name this master.
+    fn count_minimum(&self, info: &str) -> Option<usize> {
+        match &self.supervisor.source {
+            #[cfg(feature = "cluster")]
+            Source::Server(_) if self.supervisor.is_in_cluster() => {
+                Some(promotion::count_minimum_in_cluster(info, self.listed))
+            }
+            Source::Server(_) => Some(promotion::count_minimum_by_url(info)),
+            #[cfg(feature = "sentinel")]
+            Source::Master(sentinels) => sentinels
+                .replicas
+                .count_minimum(self.connection.address(), info),
         }
+    }
+
+    /// Applies rule 1 of [`promotion`], after a wait that has asked for `self.needed`.
+    fn update_needed(&mut self, info: &str, minimum: usize, was_whole_wait: bool, now: Moment) {
+        let have = self.have;
+        let in_sync = promotion::count_in_sync(info);
+        self.laggard.record_confirmations(have);
+        let has_missed = was_whole_wait && self.needed >= in_sync && have < in_sync;
+        if has_missed && have >= minimum && self.laggard.record_miss(in_sync, now) {
+            self.supervisor.emit_problem(format!(
+                "only {have} of the master's {in_sync} replicas confirm a write within \
+                 {WAIT_LIMIT:?}, so calls with on_interrupted = \"refuse\" leave the slow ones behind, \
+                 and pause every {EXCUSED_FOR:?} to try them again. A retry can pay again if a slow \
+                 one is promoted; compare the offsets in INFO replication"
+            ));
+        }
+        let needed = if self.laggard.is_excused(now) {
+            minimum
+        } else {
+            minimum.max(in_sync)
+        };
+        if needed < self.needed {
+            self.dropped_at = now;
+        }
+        self.needed = needed;
+        self.online = promotion::count_online(info);
+    }
+
+    /// How many replicas the sentinels could promote.
+    fn count_candidates(&self) -> usize {
+        match &self.supervisor.source {
+            Source::Server(_) => 0,
+            #[cfg(feature = "sentinel")]
+            Source::Master(sentinels) => sentinels.replicas.count_candidates(),
+        }
+    }
+
+    /// Asks the sentinels again if their answers predate `dropped_at`. Returns whether they do.
+    fn refresh_sentinels(&self) -> bool {
+        match &self.supervisor.source {
+            #[cfg(feature = "sentinel")]
+            Source::Master(sentinels) if sentinels.replicas.asked_at() < self.dropped_at => {
+                sentinels.check_soon();
+                true
+            }
+            _ => false,
+        }
+    }
+
+    fn report_pause(&mut self, problem: &str) -> BackendError {
+        let problem = format!("{problem}. {}", self.supervisor.explain_pause());
         // Queued calls wait without an error, so nothing else would explain the pause.
         if !std::mem::replace(&mut self.is_paused, true) {
             self.supervisor.emit_problem(format!(
@@ -280,7 +377,7 @@ impl<'a> Batches<'a> {
             ));
         }
         let message = format!("Redis at {} {problem}", self.connection.address());
-        Err(BackendError::new(BackendErrorKind::NotReplicated, message))
+        BackendError::new(BackendErrorKind::NotReplicated, message)
     }
 }
 

@@ -21,6 +21,7 @@
 mod confirmations;
 mod data_loss;
 pub(super) mod fsync;
+mod laggard;
 mod marker;
 mod monitoring;
 pub(super) mod permissions;

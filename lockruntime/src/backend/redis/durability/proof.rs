@@ -7,6 +7,7 @@ use std::time::Duration;
 use futures_util::future::{self, try_join_all};
 
 use super::requests::{Unconfirmed, Written};
+use crate::backend::redis::connect::Supervisor;
 use crate::backend::redis::operating::trial;
 use crate::backend::redis::{CONNECT_LIMIT, RedisShared};
 use crate::backend::{BackendError, BackendErrorKind, BoxFuture, Proof};
@@ -112,18 +113,28 @@ impl RedisShared {
         };
         match clock::within(limit, attempts).await {
             Some(outcome) => outcome,
-            None => Err(not_started(&self.explain_timeout(last_error))),
+            None => {
+                let master = self.topology.master_of(&mark.record);
+                Err(not_started(&self.explain_timeout(master, last_error)))
+            }
         }
     }
 
     /// Waits until the replicas of each master have all that it has stored.
     pub(crate) async fn confirm_writes(&self) -> Result<(), BackendError> {
         let masters = self.topology.connections(CONNECT_LIMIT).await?;
-        let confirmations = masters.iter().map(|(at, _)| self.confirm_writes_at(at));
+        let confirmations = masters
+            .iter()
+            .map(|(at, _)| self.confirm_writes_at(at, WRITES_LIMIT));
         try_join_all(confirmations).await.map(drop)
     }
 
-    async fn confirm_writes_at(&self, address: &str) -> Result<(), BackendError> {
+    /// Decides as for a payment, but without the check that the master keeps its data.
+    pub(crate) async fn confirm_writes_at(
+        &self,
+        address: &str,
+        limit: Duration,
+    ) -> Result<(), BackendError> {
         let mut last_error = None;
         let attempts = async {
             // Each attempt has another key, because a cluster refuses new keys in a slot that moves.
@@ -148,19 +159,28 @@ impl RedisShared {
             }
             None
         };
-        let outcome = clock::within(WRITES_LIMIT, attempts).await.flatten();
+        let outcome = clock::within(limit, attempts).await.flatten();
         outcome.unwrap_or_else(|| {
-            let message = self.explain_timeout(last_error);
+            let master = self.topology.master_at(address).ok();
+            let message = self.explain_timeout(master, last_error);
             Err(BackendError::new(BackendErrorKind::NotReplicated, message))
         })
     }
 
-    fn explain_timeout(&self, last_error: Option<BackendError>) -> String {
-        match last_error {
-            Some(error) => error.without_key().to_string(),
-            None => format!(
-                "Redis at {} hasn't confirmed in time that a replica has its latest writes; check \
-                 the master, and INFO replication on each replica",
+    fn explain_timeout(
+        &self,
+        master: Option<Arc<Supervisor>>,
+        last_error: Option<BackendError>,
+    ) -> String {
+        match (last_error, master) {
+            (Some(error), _) => error.without_key().to_string(),
+            (None, Some(master)) => format!(
+                "Redis at {} hasn't confirmed in time that its replicas have its latest writes. {}",
+                master.name(),
+                master.explain_pause()
+            ),
+            (None, None) => format!(
+                "the cluster at {} has no master for this key",
                 self.topology.name()
             ),
         }

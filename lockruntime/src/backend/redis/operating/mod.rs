@@ -1,6 +1,7 @@
 //! What an operator can do: list locks and interrupted attempts, and check each server.
 
 mod export;
+mod failover;
 mod replace;
 mod scan;
 mod server_info;
@@ -159,6 +160,8 @@ impl RedisShared {
                     if let Some(loss) = self.find_data_loss().await {
                         info.add("data", CheckState::Warning, loss);
                     }
+                    self.check_confirmation(&mut info, &address).await;
+                    self.check_failover(&mut info, &connection).await;
                     match self.try_lock(&connection).await {
                         Ok(()) => info.add(
                             "lock",

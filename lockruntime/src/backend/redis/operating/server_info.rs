@@ -10,6 +10,7 @@ use crate::backend::CheckState::{Bad, Good, Unknown, Warning};
 use crate::backend::redis::connect::{Connection, SideConnection};
 use crate::backend::redis::durability::fsync::{Fsync, SET_BOTH, SHOW_OR_STATE};
 use crate::backend::redis::durability::permissions::{WAIT_IS_REFUSED, may_wait};
+use crate::backend::redis::durability::promotion::is_watcher;
 use crate::backend::redis::durability::verdict::{
     File, REFUSALS, RETRY_REWRITE, STOP_EVICTION, TURN_ON, Verdict, WAIT,
 };
@@ -286,7 +287,8 @@ pub(super) async fn check_default_user(
 fn replicas(info: &mut ServerInfo, text: &str, count: &str) {
     let is_replica = |line: &&str| line.starts_with("slave") && line.contains("state=");
     let (mut all, mut late) = (0, Vec::new());
-    for line in text.lines().filter(is_replica) {
+    let has_watcher = text.lines().any(is_watcher);
+    for line in text.lines().filter(is_replica).filter(|it| !is_watcher(it)) {
         let parts = line.trim().split([',', ':']);
         let part = |name| parts.clone().find_map(|part| part.strip_prefix(name));
         let lag = part("lag=").and_then(|lag| lag.parse::<u64>().ok());
@@ -295,25 +297,20 @@ fn replicas(info: &mut ServerInfo, text: &str, count: &str) {
         }
         all += 1;
     }
-    if all == 0 && count != "0" {
+    if all == 0 && count != "0" && !has_watcher {
         info.add("replicas", Unknown, "INFO doesn't show the replicas");
     } else if all == 0 {
         let result = "0: no server can take over if this one fails";
         info.add("replicas", Good, result);
     } else if late.is_empty() {
-        let mut result = format!("{all}, none lagging by more than {LAG} s");
-        // This is no warning, because it loses nothing.
-        if all == 1 {
-            result += ". Keep two, because with one, calls with \"refuse\" pause while it is in \
-                       trouble, and after a failover";
-        }
+        let result = format!("{all}, none lagging by more than {LAG} s");
         info.add("replicas", Good, result);
     } else {
         let (count, late) = (late.len(), late.join(", "));
         let result = format!(
             "{count} lagging by more than {LAG} s: {late}; if this server fails, the most recent \
-             locks and results can be lost, and calls with \"refuse\" pause unless another replica \
-             confirms their marks. Check the replicas' load and their network"
+             locks and results can be lost, and calls with \"refuse\" may \
+             pause. Check the replicas' load and their network"
         );
         info.add("replicas", Warning, result);
     }
