@@ -56,7 +56,7 @@ pub(crate) fn run(arguments: &Arguments) {
     ));
 
     let passwords = &Passwords::create(folder);
-    let mut stage = stage::start(arguments.topology, &passwords.settings());
+    let mut stage = stage::start(arguments.topology, &passwords.settings().durable());
     let firewall = Firewall::of_own_network();
     let register = Register::start();
     let record = Arc::new(Record::create(&folder.join("faults.txt")));

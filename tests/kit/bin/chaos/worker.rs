@@ -72,7 +72,6 @@ pub(crate) fn main(setup: &str) {
 fn manager_of(setup: &Setup) -> LockManager {
     crate::rotation::manager_builder(&setup.journal, setup.seed)
         .url(&tests::server::named(&setup.url))
-        .check_durability(false)
         .heartbeat(timing::heartbeat())
         .presence_timeout(timing::presence())
         .claim_timeout(timing::presence())

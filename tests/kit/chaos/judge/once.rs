@@ -5,6 +5,7 @@ use super::{SECOND, Verdict};
 use crate::chaos::evidence::{Evidence, Fault, Stall};
 use crate::chaos::payments::{Entry, Step};
 use crate::chaos::plan::Kind;
+use crate::chaos::topology::Topology;
 
 /// One run of a boleto's function.
 struct Run {
@@ -185,10 +186,14 @@ pub(super) fn refuse_pays_at_most_once(evidence: &Evidence) -> Verdict {
                     "boleto {boleto}: run {} refuses to repeat, and began after run {}",
                     run.token, earlier.token
                 );
-                verdict.blame(
-                    forgotten(evidence, earlier, run).then_some(Excuse::LostData),
-                    || sentence,
+                // A call that refuses has waited for the replicas, so a failover keeps its mark.
+                let only_fails_over = matches!(
+                    evidence.run.topology,
+                    Topology::Sentinel | Topology::Cluster
                 );
+                let is_kept = earlier.refuses && only_fails_over;
+                let is_excused = !is_kept && forgotten(evidence, earlier, run);
+                verdict.blame(is_excused.then_some(Excuse::LostData), || sentence);
             }
         }
     }

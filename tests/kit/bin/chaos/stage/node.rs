@@ -15,14 +15,7 @@ pub(super) struct Node {
 
 impl Node {
     pub(super) fn start(settings: &Settings) -> Self {
-        // data in the file survives the process; `fsync` is only needed for a crash of the machine, and would slow the server down on a
-        // busy disk
-        let settings = settings
-            .clone()
-            .append_only()
-            .line("appendfsync no")
-            .own_clock();
-        let server = RedisServer::with(settings);
+        let server = RedisServer::with(settings.clone().own_clock());
         Self {
             clock: Clock::of(&server),
             server,
