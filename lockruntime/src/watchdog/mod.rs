@@ -358,9 +358,9 @@ impl Watchdog {
         for some in calls.chunks(KEYS_PER_WARNING) {
             let keys = some.iter().map(|call| call.spec.key.logged().to_string());
             telemetry::advise(&format!(
-                "if the process exits now, these keys may keep a mark, although their functions \
-                 never started or failed without an effect: {}. Their retries then count as \
-                 interrupted, so resolve those that `lockctl ls --interrupted` lists",
+                "if the process exits now, these keys may keep a mark, although this process's \
+                 attempts never started or failed without an effect: {}. Their retries then count \
+                 as interrupted, so resolve those that `lockctl ls --interrupted` lists",
                 keys.collect::<Vec<_>>().join(", ")
             ));
         }

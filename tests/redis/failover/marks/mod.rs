@@ -295,7 +295,11 @@ async fn a_shutdown_names_the_keys_whose_marks_it_could_not_remove() {
     bank.pay(&locks, "shutdown:paid").await.unwrap();
     replica.pause();
     let refuse_writes = async {
-        await_mark(&raw, "shutdown:unpaid").await;
+        let is_blocked = || {
+            raw.run::<String>(&["INFO", "clients"])
+                .contains("blocked_clients:1")
+        };
+        timing::until("it waits for the replica", timing::timeout(), is_blocked).await;
         raw.run::<()>(&["CONFIG", "SET", "min-replicas-to-write", "2"]);
     };
     tokio::select! {

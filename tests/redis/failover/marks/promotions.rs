@@ -125,7 +125,9 @@ async fn a_replica_that_is_never_promoted_does_not_confirm_in_place_of_the_other
     let bank = Bank::default();
     bank.pay(&locks, "early").await.unwrap();
     cut_link(promotable);
-    bank.assert_unconfirmed(&locks, &master.raw(), KEY).await;
+    // The first process still waits for both replicas, so its call would fail by any rule.
+    let newcomer = checked(&sentinel.url_in(ENVIRONMENT)).build().unwrap();
+    bank.assert_unconfirmed(&newcomer, &master.raw(), KEY).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -230,9 +232,8 @@ async fn a_replica_that_the_sentinels_hide_counts_while_it_is_cut_off() {
     bank.pay(&locks, "early").await.unwrap();
     sentinel.servers()[1..].iter().for_each(cut_link);
     let raw = sentinel.servers()[0].raw();
-    // The first wait still asks for both replicas, so it would fail by any rule.
-    bank.assert_unconfirmed(&locks, &raw, "first").await;
-    let error = bank.assert_unconfirmed(&locks, &raw, KEY).await;
+    let newcomer = checked(&sentinel.url_in(ENVIRONMENT)).build().unwrap();
+    let error = bank.assert_unconfirmed(&newcomer, &raw, KEY).await;
     assert!(error.contains("replica-announced"), "{error}");
 }
 
