@@ -56,6 +56,30 @@ async fn fail_calls(locks: &LockManager, template: &'static str, kind: Kind) -> 
     line.clone()
 }
 
+/// `LockCallsFail` watches this counter, whatever its `kind`.
+#[tokio::test]
+async fn payments_that_stop_after_lost_data_are_counted_as_failures_of_the_backend() {
+    #[distributed_lock(key = "lost-data:<id>", once = "forever", on_interrupted = "refuse")]
+    async fn pay(id: u64) -> Result<u64, LockError> {
+        lockruntime::start_effect();
+        Ok(id)
+    }
+
+    meters::count();
+    let mut server = RedisServer::start_durable();
+    let builder = calls::patient(server.manager_builder()).check_durability(true);
+    let locks = builder.build().unwrap();
+    locks.scope(pay(0)).await.unwrap();
+    server.kill();
+    server.forget();
+    server.restart();
+    for id in 1..=3 {
+        locks.scope(pay(id)).await.unwrap_err();
+    }
+    assert_eq!(count("lost-data:<id>", "kind=\"unsupported\""), 3.0);
+    assert!(logs::mistakes_about("lost-data:1")[0].contains("lockctl resume"));
+}
+
 async fn connect(server: &RedisServer) -> LockManager {
     let locks = server.manager();
     calls::connect(&locks).await;

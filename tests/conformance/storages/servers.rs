@@ -51,7 +51,7 @@ impl Connection for Proxies {
     }
 }
 
-/// The keys of an environment on one server. Counters, presences and tombstones may stay until they expire, and a quorum's marker stays.
+/// The keys of an environment on one server. Counters, presences and tombstones may stay until they expire, and markers stay.
 pub(crate) fn leftovers(server: &Raw, environment: &str) -> Vec<String> {
     assert_eq!(logs::panics(), Vec::<String>::new());
     let expires =
@@ -59,6 +59,6 @@ pub(crate) fn leftovers(server: &Raw, environment: &str) -> Vec<String> {
     let may_stay =
         |key: &str| key.ends_with(":n") || key.ends_with(":p") || tidy::is_tombstone(server, key);
     let mut keys = server.keys(&format!("lib_*:{environment}:*"));
-    keys.retain(|key| !(key.ends_with(tidy::MARKER) || may_stay(key) && expires(key)));
+    keys.retain(|key| !(tidy::is_marker(key) || may_stay(key) && expires(key)));
     keys
 }

@@ -279,7 +279,11 @@ impl Incident {
             }
             CHECK => self.check(),
             RESOLVE => self.resolve().await,
-            START => self.instances = vec![self.site.manager()],
+            START => {
+                let [resume] = read_commands(START).try_into().unwrap();
+                assert_eq!(self.run(resume, &[]).code, 0);
+                self.instances = vec![self.site.manager()];
+            }
             _ => panic!("the page has a new step: {step}"),
         }
         self.let_clients_retry().await;
