@@ -139,7 +139,7 @@ async fn compare(
             continue;
         }
         let measure = async |payer: &Payer| {
-            raw.run::<()>(&["FLUSHALL"]);
+            raw.flush_unnoticed();
             payer.measure(work, tasks).await
         };
         let mut rounds = Vec::new();

@@ -112,7 +112,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
             let mut turns: Vec<_> = payers.iter().zip(&mut rates).collect();
             turns.rotate_left(round % payers.len());
             for (payer, rate) in turns {
-                raw.run::<()>(&["FLUSHALL"]);
+                raw.flush_unnoticed();
                 let payer = payer.clone();
                 *rate = measure(tasks, move || payer.clone().pay()).await;
             }
