@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use lockruntime::Resolution;
 use serde_json::json;
+use tests::RedisServer;
 use tests::lockctl::lockctl;
 use tests::server::Folder;
 
@@ -414,4 +415,24 @@ async fn each_version_enforces_the_header_of_the_others_mark_also_after_resolve(
             assert_eq!(first.ask("once guard forgotten 200")["ran"], true);
         }
     }
+}
+
+#[test]
+#[ignore = "needs the release, which tests/releases/run builds"]
+fn the_release_ignores_the_marker_and_today_finds_what_it_has_paid_meanwhile() {
+    let storage = Storage::new(Some(RedisServer::start_durable()), None);
+    let mut today = Peer::today(&storage);
+    let mut release = Peer::released(&storage);
+    for (id, peer) in [&mut today, &mut release].into_iter().enumerate() {
+        assert_eq!(peer.ask(&format!("pay-in kit {id}")), "paid");
+    }
+    today.ask("lose kit");
+    assert_eq!(today.ask("pay-in kit 2"), "stopped");
+    assert_eq!(release.ask("pay-in kit 2"), "paid");
+    assert_eq!(release.ask("marked"), json!([]));
+    assert_eq!(today.ask("pay-in kit 2"), "paid");
+    assert_eq!(today.ask("pay-in kit 3"), "stopped");
+    today.ask("resume kit");
+    assert_eq!(release.ask("pay-in kit 3"), "paid");
+    assert_eq!(today.ask("pay-in kit 4"), "paid");
 }

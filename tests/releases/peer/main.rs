@@ -7,6 +7,7 @@ mod http;
 mod invoices;
 mod lasting;
 mod locks;
+mod markers;
 mod marks;
 mod once;
 mod restoring;
@@ -52,6 +53,9 @@ async fn main() {
             }
             ["marked"] => marks::list(&manager).await,
             ["forget", id] => marks::forget(&manager, id).await,
+            ["pay-in", environment, id] => markers::pay(environment, id).await,
+            ["lose", environment] => markers::lose(environment).await,
+            ["resume", environment] => markers::resume(environment),
             ["erase", id] => lasting::erase(&manager, id).await,
             ["undo", id] => lasting::undo(&manager, id).await,
             ["migrate", url] => transaction::migrate(url).await,

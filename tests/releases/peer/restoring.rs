@@ -25,7 +25,7 @@ pub(crate) fn resolve(id: &str) -> Value {
 }
 
 /// Uses another thread, because `lockctl` has its own runtime.
-fn run_lockctl(words: &[&str]) -> Value {
+pub(crate) fn run_lockctl(words: &[&str]) -> Value {
     let line: Vec<OsString> = ["lockctl"].iter().chain(words).map(Into::into).collect();
     let run = || cli::run(line, Screen::new(&mut io::sink(), &mut io::stderr()));
     let code = thread::spawn(run).join().expect("lockctl doesn't panic");
