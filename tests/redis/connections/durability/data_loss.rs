@@ -323,6 +323,8 @@ async fn a_needless_resume_stops_nothing() {
     let server = RedisServer::start_durable();
     let first = Instance::start(&server).await;
     let second = Instance::start(&server).await;
+    // Its payment 0 was only a replay.
+    second.locks.scope(pay(3)).await.unwrap();
     let ran = lockctl(&server.url(), &["resume", "--json"]);
     assert_eq!(ran.json()["wasStopped"], false);
     first.move_to(&server).await;
