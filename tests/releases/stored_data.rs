@@ -73,7 +73,7 @@ async fn a_stored_crowd_admits_a_reader_and_keeps_a_writer_out() {
         assert_eq!(today.ask("try crowd"), "busy", "{name}");
         opened += 1;
     }
-    assert_eq!(opened, 7);
+    assert_eq!(opened, 9);
 }
 
 #[test]
@@ -135,8 +135,8 @@ fn stored_results_and_responses_are_replayed() {
     assert_eq!(
         replayed.collect::<Vec<_>>(),
         [
-            0, 16, 16, 19, 21, 18, 18, 16, 21, 16, 18, 21, 21, 18, 18, 24, 24, 26, 23, 23, 23, 23,
-            26, 19, 19, 23, 23
+            0, 21, 16, 16, 19, 21, 18, 18, 16, 21, 16, 18, 26, 21, 21, 18, 18, 24, 24, 26, 23, 23,
+            23, 23, 26, 19, 19, 23, 23
         ]
     );
 }
@@ -154,7 +154,7 @@ async fn a_stored_result_keeps_its_extra_and_its_ten_years() {
         assert_eq!(ttl.unwrap().unwrap().as_secs() / 86_400, 3_652, "{name}");
         opened += 1;
     }
-    assert_eq!(opened, 4);
+    assert_eq!(opened, 6);
 }
 
 #[test]
@@ -167,7 +167,7 @@ fn an_erased_value_stays_erased_and_a_forgotten_result_is_paid_again_once() {
         let pay = "once function undone 100";
         Peer::today(&recording.storage).assert_replays(pay, &today.ask(pay));
     });
-    assert_eq!(opened.count(), 4);
+    assert_eq!(opened.count(), 6);
 }
 
 #[test]
@@ -188,7 +188,7 @@ fn a_recorded_receipt_only_goes_to_its_owner_also_from_a_recorded_mark() {
             }
         }
     });
-    assert_eq!(opened.count(), 2);
+    assert_eq!(opened.count(), 4);
 }
 
 #[test]
@@ -199,7 +199,22 @@ fn results_that_were_stored_with_migration_6_keep_their_keys_without_their_locks
         let output = lockctl(&storage.url(), &["results", "order:e*", "--json"]);
         Some((output.code, output.json()["count"].take()))
     });
-    assert_eq!(opened.collect::<Vec<_>>(), [(0, json!(2)), (0, json!(2))]);
+    assert_eq!(opened.collect::<Vec<_>>(), vec![(0, json!(2)); 3]);
+}
+
+#[test]
+fn only_a_stored_marker_that_says_lost_stops_payments_until_they_are_resumed() {
+    let opened = Recording::with("lose lost").map(|Recording { name, storage, .. }| {
+        let mut today = Peer::today(&storage);
+        for environment in ["paying", "cleared", "resumed"] {
+            let answer = today.ask(&format!("pay-in {environment} 2"));
+            assert_eq!(answer, "paid", "{name} {environment}");
+        }
+        assert_eq!(today.ask("pay-in lost 2"), "stopped", "{name}");
+        today.ask("resume lost");
+        assert_eq!(today.ask("pay-in lost 2"), "paid", "{name}");
+    });
+    assert_eq!(opened.count(), 1);
 }
 
 #[test]
@@ -243,7 +258,7 @@ fn stored_marks_of_dropped_calls_and_of_a_dead_process_are_found() {
     assert_eq!(
         found.collect::<Vec<_>>(),
         [
-            0, 2, 2, 2, 2, 2, 2, 0, 2, 2, 2, 4, 4, 4, 4, 4, 4, 4, 4, 4, 4, 4, 4, 4, 4, 4, 4
+            0, 2, 2, 2, 2, 2, 2, 2, 0, 2, 2, 2, 4, 4, 4, 4, 4, 4, 4, 4, 4, 4, 4, 4, 4, 4, 4, 4, 4
         ]
     );
 }
@@ -266,7 +281,7 @@ async fn a_stored_label_keeps_its_start_its_ttl_and_its_fingerprint() {
         }
         opened += 1;
     }
-    assert_eq!(opened, 7);
+    assert_eq!(opened, 9);
 }
 
 #[test]
@@ -285,7 +300,7 @@ fn a_stored_claim_blocks_its_key_and_the_other_rows_of_within_do_not() {
     });
     assert_eq!(
         opened.collect::<Vec<_>>(),
-        [["locked", "removed-claim"]; 12]
+        [["locked", "removed-claim"]; 13]
     );
 }
 
