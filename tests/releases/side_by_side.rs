@@ -336,12 +336,9 @@ fn only_its_owner_gets_a_recorded_receipt_and_neither_version_pays_again() {
                 (1, 990, json!(7)),
             ] {
                 let retry = format!("invoice {user} {id} {cents}");
-                assert_eq!(
-                    released.ask(&retry),
-                    answer(json!("other request")),
-                    "{retry}"
-                );
-                assert_eq!(today.ask(&retry), answer(served), "{retry}");
+                for peer in [&mut released, &mut today] {
+                    assert_eq!(peer.ask(&retry), answer(served.clone()), "{retry}");
+                }
             }
         }
     }
