@@ -454,6 +454,8 @@ impl LockManager {
     ///
     /// **This doesn't check [durability](crate::guide::redis#durability)**, so it can pass while all
     /// calls with `on_interrupted = "refuse"` fail. Run `lockctl doctor` before you deploy those.
+    /// It does report that they have stopped because
+    /// [Redis has lost its data](crate::guide::recovery#redis-has-lost-its-data), which isn't fatal.
     ///
     /// ```
     /// use lockruntime::{Finding, LockManager};
