@@ -120,4 +120,37 @@ async fn the_top_of_a_phones_page_counts_the_holders_that_have_gone_and_leads_to
     assert!(!is_in_view(&mut page, "#overduecard"));
     page.click("#gone");
     assert!(is_in_view(&mut page, "#overdue li"));
+    assert!(is_in_view(&mut page, "#overduecard p"));
+    assert!(page.text("#overduecard > p").contains("min_hold"));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs Chromium; ./tests/run --rest runs it"]
+async fn a_row_with_the_outcome_of_a_release_stays_where_it_is() {
+    let server = RedisServer::start();
+    let locks = connect(&server.url()).await;
+    let keys: Vec<_> = (0..60).map(|id| format!("account:{id}")).collect();
+    let _guards = join_all(
+        keys.iter()
+            .map(async |key| locks.lock(key).acquire().await.unwrap()),
+    )
+    .await;
+    let _stuck = hold(&locks, "pay::first").await;
+    let next = wait(&locks, "pay::second").await;
+    let (_lockctl, mut page) = open_lockctl(&server.url());
+    page.until_text("#state", "61 held, 1 waiting");
+    page.click(&format!("{ROW} button"));
+    page.click(".act");
+    assert!(page.question().contains("from pay::first"));
+    page.confirm();
+    let _next = next.await.unwrap();
+
+    // Without its waiter, this row belongs after all others.
+    page.until_text(".outcome", "Released from pay::first");
+    page.until_text(ROW, "pay::second");
+    assert_eq!(page.text(".lock button"), "boleto:42");
+    assert!(is_in_view(&mut page, ".outcome"));
+
+    page.click(&format!("{ROW} button"));
+    page.until_text(".lock button", "account:0");
 }

@@ -10,11 +10,12 @@ use lockruntime::web::Dashboard;
 use tests::postgres::{self, PostgresServer};
 use tests::{RedisServer, timing};
 use tokio::sync::Semaphore;
+use tower_service::Service;
 
 use super::chromium::Chromium;
 use super::hosts::interrupt;
 use super::rows::filter;
-use super::{connect, hold, open_lockctl};
+use super::{ROW, connect, hold, open_lockctl};
 use crate::dashboard::serve;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -122,4 +123,35 @@ async fn the_list_of_marks_closes_and_a_late_reply_does_not_open_it() {
     replies.add_permits(1);
     page.evaluate("reading");
     assert_eq!(page.text("#interrupted"), closed);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs Chromium; ./tests/run --rest runs it"]
+async fn what_was_read_from_other_settings_is_cleared() {
+    let staging = LockManager::from_url("memory://?app=shop&env=staging").unwrap();
+    let production = LockManager::from_url("memory://?app=shop&env=prod").unwrap();
+    let _guards = [
+        hold(&staging, "pay::test").await,
+        hold(&production, "pay::real").await,
+    ];
+    // Replacing the router looks like a restart at the same address.
+    let current = Arc::new(Mutex::new(Dashboard::new(staging.clone()).into_router()));
+    let restart = |dashboard: Dashboard| *current.lock().unwrap() = dashboard.into_router();
+    let served = Arc::clone(&current);
+    let forward = move |request: Request| served.lock().unwrap().call(request);
+    let address = serve(axum::Router::new().fallback(forward)).await;
+    let mut page = Chromium::open(&format!("http://{address}/"));
+    page.click(&format!("{ROW} button"));
+    page.until_text(".holders", "pay::test");
+    page.click("#read");
+    page.until_text("#markstate", "0 interrupted");
+
+    restart(Dashboard::new(staging).allow_release());
+    page.until_text(".holders", "Force release");
+
+    restart(Dashboard::new(production));
+    page.until_text("#system", "env prod");
+    assert_eq!(page.text("#markstate"), "");
+    assert!(!page.text("#table").contains("pay::test"));
+    page.until_text(ROW, "pay::real");
 }

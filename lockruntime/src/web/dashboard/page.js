@@ -13,6 +13,8 @@ const $ = id => document.getElementById(id);
 
 // The server's last answer, the last list of locks and when it was read, and why there is no newer.
 let about = {}, list = null, listedAt = null, failure = '';
+// The last backend that the server has named, which it can't do before its first scan.
+let backend = null;
 // The rows whose details are open, by key.
 const details = new Map();
 let marks = null, marksAt = null, marksAskedAt = null, marksStatus = '';
@@ -265,12 +267,15 @@ function renderLocks() {
   const locks = list?.locks || [], held = locks.filter(lock => lock.held);
   const matches = readFilter();
   // Each age is read at another moment, so an order by age would change with every update.
-  const rows = [...locks].sort((a, b) => stateOf(a)[2] - stateOf(b)[2] || (b.waiting > 0) - (a.waiting > 0) || byKey(a, b));
-  // An open row outlives its lock, in its place, because it shows the outcome of a release.
+  const hasOutcome = key => Boolean(details.get(key)?.outcome.textContent);
+  const rows = locks.filter(lock => !hasOutcome(lock.key))
+    .sort((a, b) => stateOf(a)[2] - stateOf(b)[2] || (b.waiting > 0) - (a.waiting > 0) || byKey(a, b));
+  // An open row outlives its lock, in its place. One with the outcome of a release keeps its place
+  // in any state, or the next holder would move that outcome out of view.
   [...$('locks').byId?.keys() || []].forEach((key, place) => {
     if (!details.has(key) || rows.some(lock => lock.key === key)) return;
     const { label, values } = details.get(key);
-    rows.splice(place, 0, { key, label, values, state: 'absent' });
+    rows.splice(place, 0, locks.find(lock => lock.key === key) || { key, label, values, state: 'absent' });
   });
   sync($('locks'), rows, lock => lock.key, createRow, (row, lock) => {
     row.hidden = !matches(lock);
@@ -304,8 +309,21 @@ function renderGone(matches) {
   sync($('overdue'), overdue, gone => gone.key + gone.owner + gone.lastSeen, create, () => {});
   set($('gone'), (list ? list.overdue.length : '?') + ' gone after missed renewals');
   $('gone').disabled = overdue.length === 0;
-  set($('watched'), list?.watchedSince ? '· watched since ' + list.watchedSince + ', and only while a page is open'
+  const pause = list?.unbrokenSince > list?.watchedSince ? ', with a break before ' + list.unbrokenSince : '';
+  set($('watched'), list?.watchedSince ? '· watched since ' + list.watchedSince + pause + ', and only while a page is open'
     : '· not watched until all locks can be read');
+}
+
+// The page outlives a restart of its server, which may come back with other settings.
+function forgetOtherSystem(update) {
+  const isOther = update.app !== about.app || update.env !== about.env || (update.backend && backend && update.backend !== backend);
+  backend = update.backend || backend;
+  if (!about.app || !isOther) return;
+  list = listedAt = null;
+  details.clear();
+  set($('state'), 'unknown');
+  renderLocks();
+  forgetMarks();
 }
 
 async function pollLocks() {
@@ -315,6 +333,7 @@ async function pollLocks() {
     await untilUnpressed();
     set($('system'), 'app ' + update.app + ' · env ' + update.env + (update.backend ? ' · ' + update.backend : ''));
     document.title = 'Locks · ' + update.app + ' · ' + update.env;
+    forgetOtherSystem(update);
     about = update;
     failure = update.error || '';
     if (update.list) {
@@ -389,14 +408,15 @@ async function readDetails(shown) {
   if (lock.state === 'broken') lock = { waiting: [], why: lock.what, isBroken: true };
   // The backend's order changes with every renewal.
   const holders = (lock.held ? [lock.held, ...lock.otherHolders] : []).sort((a, b) => a.fencingToken - b.fencingToken);
-  sync(shown.holders.lastChild, holders, held => held.owner, held => createHolder(shown, held), (line, held) =>
+  // A restart of the server can add or remove the buttons.
+  sync(shown.holders.lastChild, holders, held => held.owner + about.mayRelease, held => createHolder(shown, held), (line, held) =>
     fill(line.children, [...callerOf(held.holder), [time(held.ageMs), 'number'], renewalsOf(held), [held.owner || '–', 'faint words']]));
   const createWaiter = () => element('tr', '', ...cells('rank', 'waited', 'alive', 'host', 'process', 'function'));
   sync(shown.queue.lastChild, lock.waiting, ticket => ticket.ticket, createWaiter, (line, ticket) => fill(line.children,
     [[ticket.rank], [time(ticket.waitedMs), 'number'], ticket.alive ? ['yes', 'good'] : ['dead', 'bad'], ...callerOf(ticket.waiter)]));
   shown.holders.hidden = holders.length === 0;
   shown.queue.hidden = lock.waiting.length === 0;
-  const listed = list.locks.find(it => it.key === shown.key)?.waiting || 0, count = lock.waiting.length;
+  const listed = list?.locks.find(it => it.key === shown.key)?.waiting || 0, count = lock.waiting.length;
   set(shown.more, count >= 1000 && listed > count ? 'These are the first ' + count + ' of ' + listed + ' waiters.' : '');
   set(shown.why, lock.why || (holders.length ? '' : 'Nobody holds this lock.'), lock.isBroken ? 'bad' : 'faint');
   renderAges();
@@ -451,11 +471,15 @@ async function readMarks() {
   renderAges();
 }
 
-function closeMarks() {
+function forgetMarks() {
   marks = marksAskedAt = null;
   marksStatus = '';
-  $('read').focus();
   renderMarks();
+}
+
+function closeMarks() {
+  $('read').focus();
+  forgetMarks();
   renderAges();
 }
 

@@ -175,8 +175,10 @@ impl Scanner {
             let mut described = report::list(&list);
             if let Some(fields) = described.as_object_mut() {
                 fields.insert("overdue".to_owned(), json!(scans.seen.list_gone(now)));
-                let since = scans.seen.watched_since(now);
+                let since = scans.seen.listed_since(now);
                 fields.insert("watchedSince".to_owned(), json!(since));
+                let unbroken_since = scans.seen.watched_since(now);
+                fields.insert("unbrokenSince".to_owned(), json!(unbroken_since));
                 fields.insert("elsewhere".to_owned(), json!(elsewhere));
             }
             described

@@ -1,7 +1,7 @@
 //! Remembers the holders that had stopped renewing, because their rows vanish with their leases.
 
 use std::collections::{HashMap, HashSet, VecDeque};
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use serde_json::{Value, json};
 
@@ -18,22 +18,31 @@ const GONE_TTL: Duration = Duration::from_mins(15);
 /// default lease may have become overdue and vanished unseen.
 const MAX_BREAK: Duration = Duration::from_secs(10);
 
+/// A holder that was overdue in a list.
+#[derive(Debug)]
+struct Sighting {
+    at: Moment,
+    /// The date of the first list since the break before it.
+    watched_since: String,
+    entry: Value,
+}
+
 #[derive(Debug, Default)]
 pub(super) struct Seen {
     /// The holders that were overdue in the previous list, by key and owner.
-    present: HashMap<(String, OwnerToken), (Moment, Value)>,
+    present: HashMap<(String, OwnerToken), Sighting>,
     /// The latest of those that have gone. Two lists don't show whether such a lock has expired,
     /// or was released after all.
-    gone: VecDeque<(Moment, Value)>,
+    gone: VecDeque<Sighting>,
     /// When the previous list was read, and the date of the first one since the last break.
     watch: Option<(Moment, String)>,
 }
 
 impl Seen {
     pub(super) fn note(&mut self, list: &LockList, now: Moment) {
-        let seen_at = humantime::format_rfc3339_seconds(report::date(now)).to_string();
+        let seen_at = format_date(report::date(now));
         let since = self.watched_since(now).unwrap_or(&seen_at).to_owned();
-        self.watch = Some((now, since));
+        self.watch = Some((now, since.clone()));
         let before = std::mem::take(&mut self.present);
         let mut holders = HashSet::new();
         for lock in &list.inventory.locks {
@@ -52,15 +61,20 @@ impl Seen {
                     "lastSeen": seen_at,
                     "holder": report::holder(held.holder.as_ref()),
                 });
+                let sighting = Sighting {
+                    at: now,
+                    watched_since: since.clone(),
+                    entry,
+                };
                 self.present
-                    .insert((lock.key.clone(), held.owner), (now, entry));
+                    .insert((lock.key.clone(), held.owner), sighting);
             }
         }
-        for ((key, owner), entry) in before {
+        for ((key, owner), sighting) in before {
             // A holder that has renewed after all may be among those that weren't read.
             let are_all_read = list.shared.get(&key).is_none_or(Holders::is_complete);
             if are_all_read && !holders.contains(&(&*key, owner)) {
-                self.gone.push_front(entry);
+                self.gone.push_front(sighting);
             }
         }
         self.gone.truncate(MAX_GONE);
@@ -72,10 +86,28 @@ impl Seen {
         (now.since(*last) <= MAX_BREAK).then_some(since)
     }
 
-    pub(super) fn list_gone(&self, now: Moment) -> Vec<&Value> {
-        let recent = self.gone.iter().filter(|(at, _)| now.since(*at) < GONE_TTL);
-        recent.map(|(_, entry)| entry).collect()
+    /// The start of the period that [`list_gone`](Self::list_gone) covers. It precedes a break if
+    /// holders from before that break are still listed.
+    pub(super) fn listed_since(&self, now: Moment) -> Option<String> {
+        let starts = self.recent(now).map(|it| it.watched_since.as_str());
+        // Dates in this format sort by time.
+        let first = starts.fold(self.watched_since(now)?, Ord::min);
+        Some(format_date(report::date(now) - GONE_TTL).max(first.to_owned()))
     }
+
+    pub(super) fn list_gone(&self, now: Moment) -> Vec<&Value> {
+        self.recent(now).map(|it| &it.entry).collect()
+    }
+
+    fn recent(&self, now: Moment) -> impl Iterator<Item = &Sighting> {
+        self.gone
+            .iter()
+            .filter(move |it| now.since(it.at) < GONE_TTL)
+    }
+}
+
+fn format_date(date: SystemTime) -> String {
+    humantime::format_rfc3339_seconds(date).to_string()
 }
 
 #[cfg(test)]
@@ -124,6 +156,31 @@ mod tests {
         assert_eq!(seen.watched_since(later), None);
         seen.note(&LockList::default(), later);
         assert!(seen.watched_since(later).unwrap() > first.as_str());
+    }
+
+    #[test]
+    fn the_list_and_its_date_describe_one_period() {
+        let start = crate::os::clock::now();
+        let mut seen = Seen::default();
+        let mut list = LockList::default();
+        let lock = Listed::new("key", LockState::Held(overdue_holder(0)));
+        list.inventory.locks.push(lock);
+        seen.note(&list, start);
+        let first = seen.listed_since(start).unwrap();
+
+        let mut now = start + MAX_BREAK * 2;
+        seen.note(&LockList::default(), now);
+        assert_eq!(seen.list_gone(now).len(), 1);
+        assert_eq!(seen.listed_since(now).unwrap(), first);
+        assert!(seen.watched_since(now).unwrap() > first.as_str());
+
+        // An unbroken watch outlasts the entries, so the date must move on with them.
+        while now.since(start) < GONE_TTL * 2 {
+            now = now + MAX_BREAK;
+            seen.note(&LockList::default(), now);
+        }
+        assert_eq!(seen.list_gone(now).len(), 0);
+        assert!(seen.listed_since(now).unwrap().as_str() > seen.watched_since(now).unwrap());
     }
 
     #[test]
