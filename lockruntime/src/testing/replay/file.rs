@@ -270,7 +270,12 @@ fn parse_forms(text: &str) -> Result<Vec<(usize, Form)>, String> {
             continue;
         }
         let unexpected = || format!("line {number} is unexpected: {line}");
-        let (name, content) = line.split_once(": ").ok_or_else(unexpected)?;
+        let (name, content) = match line {
+            // A variant can be renamed to "". No other line may be empty, because an empty
+            // fingerprint would fit every call.
+            "request:" => ("request", ""),
+            _ => line.split_once(": ").ok_or_else(unexpected)?,
+        };
         if name == "key" && paragraphs.last().is_none_or(|it| it.count_values() > 0) {
             paragraphs.push(Paragraph {
                 starts: Vec::new(),

@@ -92,3 +92,27 @@ async fn a_relative_path_counts_from_the_package() {
         assert!(printed.contains("ok. 1 passed"), "{folder:?}: {printed}");
     }
 }
+
+#[derive(serde::Serialize)]
+enum Unnamed {
+    #[serde(rename = "")]
+    Empty,
+    #[serde(rename = " ")]
+    Blank,
+}
+
+#[distributed_lock(key = "invoice:1", once = "1h", on_interrupted = "run", fingerprint = kind)]
+async fn charge_unnamed(kind: Unnamed) -> Result<u8, LockError> {
+    call_bank()
+}
+
+staged! { fn a_fingerprint_that_shows_as_nothing_passes_its_own_recording():
+    RECORDING => {
+        replay(1).check(async || charge_unnamed(Unnamed::Empty).await).await;
+    }
+    IN_CI => {
+        replay(1).check(async || charge_unnamed(Unnamed::Empty).await).await;
+        let other = async || charge_unnamed(Unnamed::Blank).await;
+        assert_fails(replay(1).check(other), &["fingerprint"]).await;
+    }
+}
