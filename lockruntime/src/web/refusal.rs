@@ -53,7 +53,7 @@ pub(super) struct Refusal {
 /// What has become of the step that needed the lock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Step {
-    /// It didn't start, and the client is told to try again.
+    /// It didn't start, and a later retry may succeed.
     Deferred,
     /// It didn't start, and a retry would fail too.
     Refused,
@@ -104,7 +104,7 @@ impl Refusal {
         }
     }
 
-    /// Whether nothing has started, and the client is told to try again.
+    /// Whether nothing has started, and a later retry may succeed.
     pub(super) fn invites_a_retry(&self) -> bool {
         self.step == Step::Deferred
     }
@@ -192,8 +192,12 @@ impl Refusal {
                 name: "lock-unavailable",
                 step: Step::Deferred,
                 title: "Lock unavailable",
-                detail: "The lock service is unavailable, so this step didn't start. Try again \
-                         later.",
+                // A permanent error stays a 503, because a layer with `store_if` may store a 500.
+                detail: if error.is_mistake() {
+                    "The lock service needs an operator, so this step didn't start."
+                } else {
+                    "The lock service is unavailable, so this step didn't start. Try again later."
+                },
             },
             LockError::Interrupted { .. } => Self {
                 status: 409,
@@ -440,6 +444,20 @@ pub(super) mod tests {
             let refusal = Refusal::of(&error);
             let says_so = refusal.detail.contains("didn't start. Try again");
             assert_eq!(refusal.invites_a_retry(), says_so, "{error}");
+        }
+    }
+
+    #[test]
+    fn a_permanent_error_of_the_backend_asks_for_an_operator_and_is_not_stored() {
+        use BackendErrorKind::{Foreign, Protocol, Tls, Unsupported};
+
+        for kind in [Foreign, Protocol, Tls, Unsupported] {
+            let key = LockKey::from_text("boleto:42", 512).unwrap();
+            let error = LockError::from_backend(key, Mode::Queue, BackendError::new(kind, ""));
+            let refusal = Refusal::of(&error);
+            assert_eq!((refusal.status, refusal.name), (503, "lock-unavailable"));
+            assert!(refusal.detail.contains("needs an operator"), "{kind:?}");
+            assert!(!refusal.detail.contains("Try again") && refusal.invites_a_retry());
         }
     }
 
