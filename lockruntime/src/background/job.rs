@@ -147,6 +147,22 @@ impl JobRequest {
     /// A run that blocks its thread can't be cancelled and keeps the lock, so move such calls to
     /// `spawn_blocking`.
     ///
+    /// # Examples
+    ///
+    /// A run's future can't borrow from `job`, so `async move |_| …` fails with an error about
+    /// `FnMut` if it captures anything. Clone what the run needs in an ordinary closure instead:
+    ///
+    /// ```no_run
+    /// # async fn purge(_: &str) -> std::io::Result<()> { Ok(()) }
+    /// # fn start(locks: &lockruntime::LockManager, db: std::sync::Arc<str>) {
+    /// let job = locks.every("job:purge", std::time::Duration::from_mins(1));
+    /// tokio::spawn(job.run(move |_| {
+    ///     let db = db.clone();
+    ///     async move { purge(&db).await }
+    /// }));
+    /// # }
+    /// ```
+    ///
     /// # Cancel safety
     ///
     /// The job runs in a task of its own, so dropping the future cancels nothing. No further run

@@ -117,7 +117,8 @@ impl LeaderRequest {
     ///
     /// Spawn the future, or pass it to [`serve`](LockManager::serve) as a worker's server. At a
     /// shutdown, it waits for the function, releases the lock, and returns `Ok`. Annotated
-    /// functions in the term use this manager. [`LockManager::leader`] has an example.
+    /// functions in the term use this manager. [`LockManager::leader`] has an example, and
+    /// [`JobRequest::run`](crate::JobRequest::run) shows how a closure passes on what it captures.
     ///
     /// # Cancel safety
     ///
@@ -157,10 +158,15 @@ impl LeaderRequest {
     ///
     /// # Examples
     ///
+    /// A step's future can't borrow from `step`, so clone what it needs in an ordinary closure:
+    ///
     /// ```no_run
-    /// # async fn poll_feed(_: lockruntime::FencingToken) -> std::io::Result<()> { Ok(()) }
-    /// # fn start(locks: &lockruntime::LockManager) {
-    /// tokio::spawn(locks.leader("leader:feed").run(|lock| poll_feed(lock.fencing_token())));
+    /// # async fn poll_feed(_: &str, _: lockruntime::FencingToken) -> std::io::Result<()> { Ok(()) }
+    /// # fn start(locks: &lockruntime::LockManager, url: String) {
+    /// tokio::spawn(locks.leader("leader:feed").run(move |lock| {
+    ///     let url = url.clone();
+    ///     async move { poll_feed(&url, lock.fencing_token()).await }
+    /// }));
     /// # }
     /// ```
     ///
