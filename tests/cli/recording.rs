@@ -126,7 +126,7 @@ async fn no_call_with_a_fingerprint_gets_an_operators_value_for_an_unknown_reque
             );
         }
         let answer = async { Ok::<_, ()>(lockruntime::Resolution::Done(7)) };
-        locks.resolve("boleto:5", answer).await.unwrap().unwrap();
+        _ = locks.resolve("boleto:5", answer).await.unwrap().unwrap();
         for id in 1..=5 {
             assert_request_is_unknown(url, locks, id).await;
         }

@@ -248,7 +248,7 @@ async fn blocking_work_is_told_to_stop_when_the_lock_is_lost() {
         })
     }));
     let owner = events.recv().await.flatten().unwrap();
-    locks.evict("term:blocking", owner).await.unwrap();
+    _ = locks.evict("term:blocking", owner).await.unwrap();
     assert_eq!(timing::soon("it stops", events.recv()).await, Some(None));
     locks.shutdown(BUDGET).await;
 }

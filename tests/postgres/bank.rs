@@ -251,7 +251,7 @@ impl Bank {
     /// Takes the lock from its holder, which notices that.
     pub(crate) async fn take_away(&self, lock: &HeldLock) {
         let key = lock.key().as_str();
-        self.locks.evict(key, lock.owner_token()).await.unwrap();
+        _ = self.locks.evict(key, lock.owner_token()).await.unwrap();
         assert!(lock.extend(timing::lease()).await.unwrap_err().is_lost());
     }
 

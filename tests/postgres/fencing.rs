@@ -70,7 +70,7 @@ everywhere! {
         let old = bank.locks.lock(&bank.key).lease(timing::lease()).acquire().await.unwrap();
         let new = bank.successor(timing::long_lease()).await;
         let open = bank.open(&new, ROLE).await;
-        bank.locks.evict(&bank.key, old.owner_token()).await.unwrap();
+        _ = bank.locks.evict(&bank.key, old.owner_token()).await.unwrap();
         assert!(bank.pay(&old).await.unwrap_err().is_lost());
         assert_eq!(vec![open.end().await.unwrap()], bank.receipts().await);
     }

@@ -267,7 +267,7 @@ async fn the_release_refuses_a_key_that_an_effect_has_marked_until_today_resolve
                 .keys
                 .remove(0);
             let resolves = today.resolve(entry, async { Ok::<_, ()>(answer) });
-            resolves.await.unwrap().unwrap();
+            _ = resolves.await.unwrap().unwrap();
             assert_eq!(released.ask(&retry), retried);
         }
     }

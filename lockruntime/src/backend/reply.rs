@@ -130,6 +130,7 @@ pub enum Renewed {
 
 /// The reply to a [`ReleaseRequest`](super::ReleaseRequest).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[must_use = "nothing was released if this is `NotHeld`"]
 #[non_exhaustive]
 pub enum Released {
     /// The lock is free.

@@ -39,6 +39,7 @@ pub enum Resolution<T> {
 
 /// The outcome of [`LockManager::resolve`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[must_use = "nothing was recorded if this is `Busy` or `NotMarked`"]
 #[non_exhaustive]
 pub enum Resolved {
     /// The key has a result now, and its mark is gone.

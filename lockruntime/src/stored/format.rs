@@ -184,6 +184,7 @@ pub(crate) fn are_same_request(one: &[u8], other: &[u8]) -> bool {
 
 /// How a stored fingerprint compares with a given one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[must_use = "another fingerprint is no error, so compare this with `Same`"]
 #[non_exhaustive]
 pub enum FingerprintMatch {
     /// The result was stored for this request.

@@ -113,7 +113,7 @@ async fn names_the_same_lock(locks: &LockManager, a: &str, b: &str) {
     assert!(locks.snapshot(&text).await.unwrap().held.is_some());
     assert!(guard.held_lock().of(&text).is_some());
     let held = guard.key().to_string();
-    locks.evict(&text, guard.owner_token()).await.unwrap();
+    _ = locks.evict(&text, guard.owner_token()).await.unwrap();
     assert_eq!(locks.scope(annotated(a, b)).await.unwrap(), held);
     assert!(locks.stored_result(&text).await.unwrap().is_some());
     assert!(locks.forget_result(&text).await.unwrap());

@@ -109,7 +109,7 @@ async fn a_clock_that_is_set_back_prolongs_a_lease_until_somebody_releases_it() 
     holder.extend(timing::long_lease()).await.unwrap();
     let held = locks.snapshot(key).await.unwrap().held.unwrap();
     assert!(held.left > hour, "{held:?}");
-    locks.evict(key, held.owner).await.unwrap();
+    _ = locks.evict(key, held.owner).await.unwrap();
     let other = server.manager();
     let next = other.lock(key).try_acquire().await.unwrap();
     assert!(next.fencing_token() > held.token);

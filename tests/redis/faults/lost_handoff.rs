@@ -34,7 +34,7 @@ async fn a_ticket_whose_handoff_was_lost_does_not_get_the_lock_again() {
     drop(second);
     super::until_queued(&raw, ID, 1);
 
-    locks.evict(KEY, first_owner).await.unwrap();
+    _ = locks.evict(KEY, first_owner).await.unwrap();
     let third = timing::soon("the next waiter gets the lock", third).await;
     third.unwrap().release().await.unwrap();
 }

@@ -134,7 +134,7 @@ async fn a_repeated_release_wakes_the_next_waiter_of_its_own_process() {
     });
     backend.acquire(holder.clone()).await.outcome.unwrap();
     raw.run::<()>(&["COPY", &record, "replica"]);
-    backend.release(ReleaseRequest::of(&holder)).await.unwrap();
+    _ = backend.release(ReleaseRequest::of(&holder)).await.unwrap();
     raw.run::<()>(&["RENAME", "replica", &record]);
     backend.acquire(waiter.clone()).await.outcome.unwrap();
 

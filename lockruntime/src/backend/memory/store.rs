@@ -281,7 +281,7 @@ impl Granter {
         }
         if let Some(present) = lock.differs(request.sharing) {
             lock.remove(ticket);
-            self.advance(lock, now, None, None);
+            _ = self.advance(lock, now, None, None);
             return Acquired::SharingDiffers { present };
         }
         // before any ticket is removed: a process that was paused keeps the places that it still has
@@ -308,7 +308,7 @@ impl Granter {
                 holder: request.holder.clone(),
             });
             // the next tickets may be able to share the lock
-            self.advance(lock, now, None, None);
+            _ = self.advance(lock, now, None, None);
             return Acquired::Held { token, lease };
         }
         let left = lock.left(request.sharing).map(|until| until.since(now));

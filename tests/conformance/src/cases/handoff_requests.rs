@@ -15,14 +15,14 @@ pub async fn arrival_numbers_and_tokens_come_from_one_counter(scene: Scene) {
         let next = other.ticket();
         let (number, _) = other.waits(&next).await;
         assert_eq!(other.waits(&next).await, (number, 0), "a repeated request");
-        other.withdraw(&next).await;
+        _ = other.withdraw(&next).await;
         numbers.extend([number, other.waits(&next).await.0]);
-        process.release(&holder).await;
+        _ = process.release(&holder).await;
         numbers.push(other.holds(&next).await.get());
         holder = next;
     }
     assert!(numbers.is_sorted_by(|a, b| a < b), "{numbers:?}");
-    other.release(&holder).await;
+    _ = other.release(&holder).await;
     scene.end(0).await;
 }
 
@@ -39,8 +39,8 @@ pub async fn a_repeated_release_hands_off_once(scene: Scene) {
     // the message may have been lost, so the ticket asks again
     assert_eq!(other.holds(&first).await, token);
     assert_eq!(other.waits(&second).await, (number, 0));
-    other.withdraw(&second).await;
-    other.release(&first).await;
+    _ = other.withdraw(&second).await;
+    _ = other.release(&first).await;
     scene.end(0).await;
 }
 
@@ -50,11 +50,11 @@ pub async fn a_withdrawal_after_a_handoff_passes_the_lock_on(scene: Scene) {
     process.holds(&holder).await;
     other.waits(&leaves).await;
     process.waits(&next).await;
-    process.release(&holder).await;
+    _ = process.release(&holder).await;
     assert_eq!(other.withdraw(&leaves).await, Released::HandedOff);
     assert_eq!(other.withdraw(&leaves).await, Released::NotHeld);
     assert_eq!(scene.held().await.owner, next.ticket);
-    process.release(&next).await;
+    _ = process.release(&next).await;
     scene.end(0).await;
 }
 
@@ -72,7 +72,7 @@ pub async fn the_first_lease_after_a_handoff_is_short(scene: Scene) {
         let sent = tokio::time::Instant::now();
         other.waits(&next).await;
         other.waits(&behind).await;
-        process.release(&holder).await;
+        _ = process.release(&holder).await;
         let long = changed(&next, |request| {
             (request.lease, request.presence_timeout) = (LONG, LONG)
         });
@@ -83,8 +83,8 @@ pub async fn the_first_lease_after_a_handoff_is_short(scene: Scene) {
         assert!(held.left + sent.elapsed() >= LONG / 2 - BRIEF, "{held:?}");
         other.renew(&long, held.token).await;
         assert!(scene.held().await.left > LONG / 2);
-        other.withdraw(&behind).await;
-        other.release(&next).await;
+        _ = other.withdraw(&behind).await;
+        _ = other.release(&next).await;
     }
     scene.end(0).await;
 }
@@ -105,7 +105,7 @@ pub async fn a_handoff_in_the_reply_has_the_full_lease(scene: Scene) {
     } else {
         assert_eq!(released, Released::HandedOff);
     }
-    process.release(&next).await;
+    _ = process.release(&next).await;
     scene.end(0).await;
 }
 
@@ -117,7 +117,7 @@ pub async fn an_expired_lock_goes_to_the_first_ticket(scene: Scene) {
         process.holds(&holder).await;
         other.waits(&first).await;
         let (number, _) = process.waits(&second).await;
-        process
+        _ = process
             .release_with(&holder, |release| release.keep = Some(BRIEF))
             .await;
         timing::pass(BRIEF).await;
@@ -137,8 +137,8 @@ pub async fn an_expired_lock_goes_to_the_first_ticket(scene: Scene) {
             _ => assert_eq!(process.waits(&second).await.0, number),
         }
         assert_eq!(scene.held().await.owner, first.ticket, "{by}");
-        process.withdraw(&second).await;
-        other.release(&first).await;
+        _ = process.withdraw(&second).await;
+        _ = other.release(&first).await;
     }
     scene.end(0).await;
 }
@@ -151,10 +151,10 @@ pub async fn a_message_names_the_ticket_its_number_and_its_token(scene: Scene) {
         let (holder, next) = (process.ticket(), other.ticket());
         process.holds(&holder).await;
         let (number, _) = other.waits(&next).await;
-        process.release(&holder).await;
+        _ = process.release(&holder).await;
         let token = other.holds(&next).await;
         timing::pass(BRIEF).await;
-        other.release(&next).await;
+        _ = other.release(&next).await;
         assert_eq!(process.handoff(&next), None, "it came to another channel");
         let Some(handoff) = other.handoff(&next) else {
             return !scene.capabilities().handoff_messages;

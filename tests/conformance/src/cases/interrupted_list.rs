@@ -101,14 +101,14 @@ pub async fn a_holder_without_a_running_attempt_does_not_hide_a_mark(scene: Scen
         release.attempt = Some(AttemptEnd::Interrupted);
         release.keep = Some(LONG);
     });
-    release.await;
+    _ = release.await;
     assert!(scene.is_listed(&process).await, "during `min_hold`");
-    process.release(&kept).await;
+    _ = process.release(&kept).await;
 
     let plain = process.ticket();
     process.holds(&plain).await;
     assert!(scene.is_listed(&process).await, "a call without `once`");
-    process.release(&plain).await;
+    _ = process.release(&plain).await;
     forget(&process, &kept).await;
     scene.end(0).await;
 }
@@ -117,7 +117,7 @@ pub async fn a_dead_holders_key_is_listed_when_its_lease_has_expired(scene: Scen
     let process = scene.process();
     let dead = expired(&scene, &process).await;
     assert!(scene.is_listed(&process).await);
-    process.withdraw(&dead).await;
+    _ = process.withdraw(&dead).await;
     scene.end(0).await;
 }
 
@@ -126,7 +126,7 @@ pub async fn a_key_with_a_result_is_not_listed(scene: Scene) {
     let late = expired(&scene, &process).await;
     let retry = attempt(&process);
     process.holds(&retry).await;
-    succeed(&process, &late, b"pay \n1").await;
+    _ = succeed(&process, &late, b"pay \n1").await;
     end(&process, &retry, AttemptEnd::Interrupted).await;
     assert!(scene.mark().await.is_some() && scene.result().await.is_some());
     assert!(!scene.is_listed(&process).await);

@@ -147,7 +147,7 @@ pub async fn a_release_reports_a_loss_that_nobody_had_noticed(scene: Scene) {
     let (manager, other) = (scene.manager(), scene.manager());
     let guard = manager.lock(&scene.key).acquire().await.unwrap();
     let owner = guard.owner_token();
-    scene
+    _ = scene
         .ask(async |locks| locks.evict(&scene.key, owner).await)
         .await;
     let theirs = other.lock(&scene.key).acquire().await.unwrap();

@@ -18,7 +18,7 @@ async fn is_told(process: &Process, ticket: &AcquireRequest) -> bool {
 }
 
 pub(super) async fn end(process: &Process, ticket: &AcquireRequest, how: AttemptEnd) {
-    process
+    _ = process
         .release_with(ticket, |release| release.attempt = Some(how))
         .await;
 }
@@ -44,7 +44,7 @@ pub async fn a_repeated_acquire_sets_one_mark_which_a_withdrawal_removes(scene: 
     for _ in 0..2 {
         let ticket = attempt(&process);
         assert!(!is_told(&process, &ticket).await);
-        process.withdraw(&ticket).await;
+        _ = process.withdraw(&ticket).await;
         assert_eq!(scene.mark().await, None);
     }
     scene.end(0).await;
@@ -71,7 +71,7 @@ pub async fn a_late_end_leaves_the_mark_of_the_next_attempt(scene: Scene) {
     }
     // the lock is free, but this ticket has no mark any more
     end(&process, &late, AttemptEnd::Succeeded).await;
-    process.withdraw(&late).await;
+    _ = process.withdraw(&late).await;
     let last = attempt(&process);
     assert!(is_told(&process, &last).await);
     end(&process, &last, AttemptEnd::Succeeded).await;
@@ -105,10 +105,10 @@ pub async fn a_late_result_gives_way_to_a_later_one(scene: Scene) {
         let (late, next) = (expired(&scene, &process).await, attempt(&other));
         other.holds(&next).await;
         if arrives_first {
-            succeed(&process, &late, b"pay \n1").await;
+            _ = succeed(&process, &late, b"pay \n1").await;
         }
-        succeed(&other, &next, b"pay \n2").await;
-        succeed(&process, &late, b"pay \n1").await;
+        _ = succeed(&other, &next, b"pay \n2").await;
+        _ = succeed(&process, &late, b"pay \n1").await;
         assert_done(&other, &attempt(&other), b"pay \n2").await;
         forget(&process, &late).await;
     }
@@ -121,13 +121,13 @@ pub async fn a_late_result_stays_out_of_a_held_key_that_was_forgotten(scene: Sce
         let (late, holder) = (expired(&scene, &process).await, other.ticket());
         other.holds(&holder).await;
         if was_stored {
-            succeed(&process, &late, b"pay \n1").await;
+            _ = succeed(&process, &late, b"pay \n1").await;
         }
         let forgotten = other.backend.result(&late.record, true).await;
         assert_eq!(forgotten.unwrap().is_some(), was_stored);
-        succeed(&process, &late, b"pay \n1").await;
+        _ = succeed(&process, &late, b"pay \n1").await;
         assert_eq!(scene.result().await, None);
-        other.release(&holder).await;
+        _ = other.release(&holder).await;
     }
     scene.end(0).await;
 }

@@ -272,7 +272,7 @@ pub async fn a_mark_can_be_forgotten_during_min_hold(scene: Scene) {
     timing::until("the mark shows", async || scene.mark().await.is_some()).await;
     assert!(manager.forget_result(&scene.key).await.unwrap());
     let owner = scene.held().await.owner;
-    manager.evict(&scene.key, owner).await.unwrap();
+    _ = manager.evict(&scene.key, owner).await.unwrap();
     assert!(!scene.is_told(&manager).await);
     scene.end(0).await;
 }

@@ -39,7 +39,7 @@ pub async fn the_first_result_stays_as_it_was_stored(scene: Scene) {
     process.holds(&ticket).await;
     assert_eq!(store(&process, &ticket, text).await, Released::Free);
     assert_eq!(store(&process, &ticket, text).await, Released::NotHeld);
-    store(&process, &once(&process), b"pay \nlate").await;
+    _ = store(&process, &once(&process), b"pay \nlate").await;
     // even a late copy of the request that has run the function
     assert_done(&process, &ticket, text).await;
     assert_done(&process, &once(&process), text).await;
@@ -57,8 +57,8 @@ pub async fn a_late_result_without_a_mark_needs_a_free_lock(scene: Scene) {
     assert_eq!(store(&process, &late, b"pay \n1").await, Released::NotHeld);
     assert_eq!(scene.result().await, None);
     scene.assert_holder(&next, token).await;
-    other.release(&next).await;
-    store(&process, &late, b"pay \n1").await;
+    _ = other.release(&next).await;
+    _ = store(&process, &late, b"pay \n1").await;
     assert_done(&other, &once(&other), b"pay \n1").await;
     forget(&process, &late).await;
     scene.end(0).await;
@@ -70,7 +70,7 @@ pub async fn a_result_removes_the_tickets_with_once_for_good(scene: Scene) {
     process.holds(&holder).await;
     other.waits(&waiter).await;
     other.waits(&plain).await;
-    store(&process, &holder, b"pay \n1").await;
+    _ = store(&process, &holder, b"pay \n1").await;
     assert_done(&other, &waiter, b"pay \n1").await;
     other.holds(&plain).await;
     assert_eq!(other.heartbeat(&waiter).await.first, None);

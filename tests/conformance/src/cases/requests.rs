@@ -43,9 +43,9 @@ pub async fn a_repeated_acquire_keeps_its_place_even_in_a_full_queue(scene: Scen
     let waiting = scene.snapshot(&scene.key).await.waiting;
     let names: Vec<_> = waiting.into_iter().map(|ticket| ticket.name).collect();
     assert_eq!(names, [first.ticket_name(), second.ticket_name()]);
-    other.withdraw(&first).await;
-    other.withdraw(&second).await;
-    process.release(&holder).await;
+    _ = other.withdraw(&first).await;
+    _ = other.withdraw(&second).await;
+    _ = process.release(&holder).await;
     scene.end(0).await;
 }
 
@@ -76,7 +76,7 @@ pub async fn a_repeated_release_leaves_the_next_holder_alone(scene: Scene) {
     assert_eq!(process.release(&first).await, Released::NotHeld);
     assert_eq!(process.withdraw(&first).await, Released::NotHeld);
     scene.assert_holder(&next, token).await;
-    process.release(&next).await;
+    _ = process.release(&next).await;
     scene.end(0).await;
 }
 
@@ -100,7 +100,7 @@ pub async fn requests_after_the_lease_leave_the_next_holder_alone(scene: Scene) 
     assert_eq!(process.withdraw(&first).await, Released::NotHeld);
     scene.assert_holder(&next, token).await;
     assert!(scene.held().await.left > LONG / 2);
-    other.release(&next).await;
+    _ = other.release(&next).await;
     scene.end(0).await;
 }
 
@@ -134,7 +134,7 @@ pub async fn a_renewal_needs_the_ticket_and_its_token(scene: Scene) {
     assert!(scene.held().await.left <= LONG / 2);
     assert_eq!(process.renew(&longer, token).await, Renewed::Renewed);
     assert!(scene.held().await.left > LONG / 2);
-    process.release(&holder).await;
+    _ = process.release(&holder).await;
     scene.end(0).await;
 }
 
@@ -145,14 +145,14 @@ pub async fn a_late_renewal_never_shortens_a_lease(scene: Scene) {
     let shorter = changed(&holder, |request| request.lease = BRIEF);
     assert_eq!(process.renew(&shorter, token).await, Renewed::Renewed);
     assert!(scene.held().await.left > LONG / 2);
-    process.release(&holder).await;
+    _ = process.release(&holder).await;
     scene.end(0).await;
 }
 
 pub async fn a_lease_never_ends_early(scene: Scene) {
     let process = scene.process();
     // this also connects
-    process.withdraw(&process.ticket()).await;
+    _ = process.withdraw(&process.ticket()).await;
     let (first, lease) = (process.ticket_with(|request| request.lease = BRIEF), BRIEF);
     let sent = tokio::time::Instant::now();
     process.holds(&first).await;
@@ -162,7 +162,7 @@ pub async fn a_lease_never_ends_early(scene: Scene) {
     })
     .await;
     scene.assert_at_end_of(sent.elapsed(), lease);
-    process.release(&next).await;
+    _ = process.release(&next).await;
     scene.end(0).await;
 }
 
@@ -170,7 +170,7 @@ pub async fn an_acquire_after_its_release_gets_a_greater_token(scene: Scene) {
     let process = scene.process();
     let ticket = process.ticket();
     let old = process.holds(&ticket).await;
-    process.release(&ticket).await;
+    _ = process.release(&ticket).await;
     assert!(process.holds(&ticket).await > old);
     assert_eq!(process.renew(&ticket, old).await, Renewed::Lost);
     assert_eq!(process.withdraw(&ticket).await, Released::Free);
@@ -193,8 +193,8 @@ pub async fn a_withdrawal_removes_only_its_ticket_however_often_it_comes(scene: 
     let waiting = scene.snapshot(&scene.key).await.waiting;
     assert_eq!(waiting[0].name, stays.ticket_name());
     scene.assert_holder(&holder, token).await;
-    other.withdraw(&stays).await;
-    process.release(&holder).await;
+    _ = other.withdraw(&stays).await;
+    _ = process.release(&holder).await;
     scene.end(0).await;
 }
 
@@ -203,7 +203,7 @@ pub async fn a_heartbeat_after_a_withdrawal_brings_nothing_back(scene: Scene) {
     let (holder, waiter) = (process.ticket(), other.ticket());
     process.holds(&holder).await;
     other.waits(&waiter).await;
-    other.withdraw(&waiter).await;
+    _ = other.withdraw(&waiter).await;
     assert_eq!(other.heartbeat(&waiter).await.first, None);
     assert_eq!(process.release(&holder).await, Released::Free);
     assert_eq!(other.heartbeat(&waiter).await.first, None);
@@ -229,8 +229,8 @@ pub async fn a_heartbeat_only_lengthens_a_presence(scene: Scene) {
             })
             .await;
     }
-    other.withdraw(&waiter).await;
-    process.release(&holder).await;
+    _ = other.withdraw(&waiter).await;
+    _ = process.release(&holder).await;
     scene.end(0).await;
 }
 
@@ -243,12 +243,12 @@ pub async fn a_dead_ticket_holds_nobody_up(scene: Scene) {
     let next = process.ticket();
     process.waits(&next).await;
     timing::pass(BRIEF).await;
-    process.release(&holder).await;
+    _ = process.release(&holder).await;
     timing::until("the living ticket has the lock", async || {
         matches!(process.acquire(&next).await, Acquired::Held { .. })
     })
     .await;
-    process.release(&next).await;
+    _ = process.release(&next).await;
     scene.end(0).await;
 }
 
@@ -264,7 +264,7 @@ pub async fn a_release_with_keep_sets_the_lease_and_hands_nothing_off(scene: Sce
         assert!(scene.held().await.left <= LONG / 2);
         other.waits(&waiter).await;
     }
-    other.withdraw(&waiter).await;
+    _ = other.withdraw(&waiter).await;
     assert_eq!(process.release(&holder).await, Released::Free);
     scene.end(0).await;
 }
@@ -294,7 +294,7 @@ pub async fn each_request_of_a_batch_gets_its_own_reply(scene: Scene) {
             other.waits(&waiter).await;
             tickets.push((holder, waiter));
         } else {
-            process.release(&holder).await;
+            _ = process.release(&holder).await;
         }
     }
     let renewed = process.renew_all(renewals).await;
@@ -304,8 +304,8 @@ pub async fn each_request_of_a_batch_gets_its_own_reply(scene: Scene) {
     let queues = queues.iter().map(|reply| reply.first.is_some());
     assert_eq!(queues.collect::<Vec<_>>(), is_used);
     for (holder, waiter) in &tickets {
-        other.withdraw(waiter).await;
-        process.release(holder).await;
+        _ = other.withdraw(waiter).await;
+        _ = process.release(holder).await;
     }
     scene.end(0).await;
 }
@@ -318,7 +318,7 @@ pub async fn a_token_is_the_time_in_microseconds(scene: Scene) {
     // the storage may have another clock
     let day = Duration::from_secs(24 * 60 * 60);
     assert!(token.abs_diff(now) < day, "{token:?} at {now:?}");
-    process.release(&holder).await;
+    _ = process.release(&holder).await;
     scene.end(0).await;
 }
 
@@ -331,7 +331,7 @@ pub async fn an_acquire_after_its_validity_changes_nothing(scene: Scene) {
         let holder = process.ticket();
         process.holds(&holder).await;
         if !is_held {
-            process.release(&holder).await;
+            _ = process.release(&holder).await;
         }
         connection.stall();
         let late = process.ticket_with(|request| request.valid = BRIEF);
@@ -352,7 +352,7 @@ pub async fn withdrawals_undo_an_acquire_that_is_in_doubt(scene: Scene) {
     let process = scene.process();
     let first = process.ticket();
     process.holds(&first).await;
-    process.release(&first).await;
+    _ = process.release(&first).await;
     for micros in [1, 100, 300, 1_000, 3_000] {
         let ticket = process.ticket();
         let hasty = changed(&ticket, |request| {

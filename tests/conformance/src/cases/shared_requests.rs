@@ -23,7 +23,7 @@ pub async fn repeated_requests_take_and_free_one_permit(scene: Scene) {
     process.holds(&third).await;
     assert_eq!(process.waits(&fourth).await.1, 0);
     for ticket in [&fourth, &third, &second] {
-        process.withdraw(ticket).await;
+        _ = process.withdraw(ticket).await;
     }
     scene.end(0).await;
 }
@@ -49,6 +49,6 @@ pub async fn a_reader_whose_lease_is_over_stays_out(scene: Scene) {
     assert_eq!(process.release(&ends).await, Released::NotHeld);
     scene.assert_holder(&stays, token).await;
     assert!(scene.held().await.left > LONG / 2);
-    process.release(&stays).await;
+    _ = process.release(&stays).await;
     scene.end(0).await;
 }

@@ -72,7 +72,7 @@ async fn probe_lease(other: &Process) -> (Duration, FencingToken) {
     let Acquired::Held { token, lease } = acquired else {
         panic!("the key should be free: {acquired:?}")
     };
-    other.release(&ticket).await;
+    _ = other.release(&ticket).await;
     (lease, token)
 }
 
@@ -123,7 +123,7 @@ pub(super) async fn check_each_way(
                 guard.release().await.unwrap();
             } else {
                 let keep = (way == Way::AfterAnExpiredHolder).then_some(BRIEF);
-                other
+                _ = other
                     .release_with(&ticket, |release| release.keep = keep)
                     .await;
             }

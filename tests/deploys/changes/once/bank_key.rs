@@ -51,7 +51,7 @@ async fn deploying_the_key_then_resolving_then_removing_refuse_charges_once() {
         assert!(!service.pay(first).await);
         assert_eq!(service.pay(retry).await, retry == New, "{case:?}");
         if first == Old {
-            service
+            _ = service
                 .site
                 .resolve("boleto:42", Resolution::Done(RECEIPT))
                 .await;
