@@ -5,10 +5,11 @@ use std::sync::mpsc;
 
 use futures_util::future::join_all;
 use lockruntime::transaction::AsDatabase;
-use lockruntime::{LockError, OnInterrupted, ResultLookup};
+use lockruntime::{LockError, LockManager, OnInterrupted, ResultLookup};
 use serde_json::{Value, json};
 use tests::fault::Proxy;
 use tests::lockctl::lockctl;
+use tests::postgres::{DATABASE, PostgresServer};
 use tests::{RedisServer, timing};
 use tests_postgres::{ROLE, Tx};
 
@@ -148,6 +149,25 @@ async fn a_payment_between_the_reads_of_the_database_and_the_backend_is_read_and
         assert_eq!(value_of(lookup), expected);
         assert_eq!(value_of(payer.result_in(&bank.db, &key).await), expected);
     }
+}
+
+#[tokio::test]
+async fn an_update_that_row_level_security_ignores_is_an_error() {
+    let server = PostgresServer::start(&[]);
+    let url = format!("postgres://{ROLE}@{}/{DATABASE}", server.address());
+    let db = tests_postgres::pool(&url, 2);
+    let locks = LockManager::memory();
+    let once = locks.lock("invoice:1").once(DAY);
+    let stored = once.transaction(&db, async |_| Ok::<i64, ()>(7)).await;
+    stored.unwrap().unwrap();
+    let mut owner = server.sql(DATABASE);
+    owner.run("ALTER TABLE lockruntime.commits ENABLE ROW LEVEL SECURITY");
+    owner.run("CREATE POLICY reads ON lockruntime.commits FOR SELECT USING (true)");
+
+    let update = locks.update_result_in(&db, "invoice:1", |number: &mut i64| *number = 0);
+    let error = timing::soon("it gives up", update).await.unwrap_err();
+    assert!(error.to_string().contains("row-level security"), "{error}");
+    assert_eq!(value_of(locks.result_in(&db, "invoice:1").await), 7);
 }
 
 #[tokio::test]

@@ -31,6 +31,10 @@ use crate::transaction::{AsDatabase, Database, Driver};
 const LONGEST_WAIT: Duration = Duration::from_secs(5);
 #[cfg(feature = "transaction")]
 const PAUSES: Backoff = Backoff::new(Duration::from_millis(5), Duration::from_millis(250));
+/// How often in a row the swap of the same bytes may fail. Competing updates can restore a value,
+/// so one such failure proves nothing.
+#[cfg(feature = "transaction")]
+const MOST_REPEATS: usize = 16;
 
 impl LockManager {
     /// Changes the value of a key's stored result atomically, for example to erase personal data.
@@ -116,7 +120,8 @@ impl LockManager {
     ///
     /// Same as [`update_result`](Self::update_result), including errors from the database. After
     /// any error, the database may have the new value and the backend the old one, so repeat the
-    /// call.
+    /// call. You get [`LockError::NoResult`] if row-level security shows the result, but doesn't
+    /// allow its update.
     #[cfg(feature = "transaction")]
     pub async fn update_result_in<T: Serialize + DeserializeOwned, D: Driver>(
         &self,
@@ -166,6 +171,8 @@ impl LockManager {
         change: &mut impl FnMut(&mut T),
     ) -> Result<Option<ResultLookup<T>>, LockError> {
         let record = self.inner.naming.record(key);
+        let mut last_bytes = None;
+        let mut repeats = 0;
         while let Some(result) = self.committed(database.clone(), key.clone(), false).await? {
             let mut lookup = ResultLookup::parse(key, result)?;
             let Some(replacement) = apply(key, &mut lookup, change)? else {
@@ -174,6 +181,16 @@ impl LockManager {
             let replaced = database.replace_result(&record, &replacement).await;
             if replaced.map_err(|error| LockError::from_backend(key.clone(), Mode::Queue, error))? {
                 return Ok(Some(lookup));
+            }
+            // After a competing update, the next read has other bytes.
+            let is_repeat = last_bytes.as_ref() == Some(&replacement.old);
+            repeats = if is_repeat { repeats + 1 } else { 0 };
+            last_bytes = Some(replacement.old);
+            if repeats == MOST_REPEATS {
+                let why = "nothing was changed, because the database shows this result, but \
+                           doesn't update it; let the row-level security of lockruntime.commits \
+                           allow UPDATE for this role";
+                return Err(unusable_value(key, why));
             }
         }
         Ok(None)
