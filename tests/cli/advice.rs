@@ -137,6 +137,24 @@ async fn a_pasted_key_gets_a_hint_that_finds_its_lock() {
 }
 
 #[tokio::test]
+async fn a_command_for_one_key_says_that_it_takes_no_pattern() {
+    let server = RedisServer::start();
+    let url = format!("redis://{}", server.address());
+    let locks = manager(&url, "app");
+    pay(&locks, "order:1").await;
+    let _guard = locks.lock("order:2").acquire().await.unwrap();
+    for (verb, listed) in [("forget", "order:1"), ("show", "order:2")] {
+        let (_, printed) = shell(&format!("lockctl {verb} 'order:*'"), Some(&url));
+        let (_, rest) = printed
+            .split_once("not a pattern; this lists the keys: ")
+            .unwrap();
+        let (code, list) = shell(rest.lines().next().unwrap(), Some(&url));
+        assert!(code == 0 && list.contains(listed), "{printed}{list}");
+    }
+    assert!(locks.stored_result("order:1").await.unwrap().is_some());
+}
+
+#[tokio::test]
 async fn json_has_no_character_that_deceives_a_terminal() {
     let server = RedisServer::start();
     let (url, key, name) = (

@@ -71,11 +71,32 @@ pub(super) fn about_pasted(
             bare,
             "is surrounded by quotes, spaces or a line break",
         ),
+        _ if key.contains('*') => return about_pattern(key, verb, options, screen),
         _ => return Ok(()),
     };
     let command = advice.command(verb, clean, options);
     writeln!(
         screen.complaints,
         "lockctl: this key {what}; did you mean: {command}"
+    )
+}
+
+/// For a command that takes one key, names the list that takes this pattern.
+fn about_pattern(
+    pattern: &str,
+    verb: &str,
+    options: &str,
+    screen: &mut Screen<'_>,
+) -> io::Result<()> {
+    let (list, options) = match verb {
+        "forget" => ("results", options),
+        "resolve" => ("ls", " --interrupted"),
+        "release" | "show" => ("ls", ""),
+        _ => return Ok(()),
+    };
+    let command = screen.advice.command(list, pattern, options);
+    writeln!(
+        screen.complaints,
+        "lockctl: `{verb}` takes one key, not a pattern; this lists the keys: {command}"
     )
 }
