@@ -17,19 +17,14 @@ fn manager(url: &str, app: &str, environment: &str) -> LockManager {
 }
 
 #[test]
-fn a_missing_or_empty_name_is_refused_with_the_pair_that_has_the_data() {
+fn a_missing_or_empty_name_is_refused_without_a_guess_at_it() {
     let server = RedisServer::start();
-    for (query, options, missing, pair) in [
-        ("", &[][..], "`app` and `env`", "app=app&env=prod"),
-        ("?app=&env=", &[], "`app` and `env`", "app=app&env=prod"),
-        ("?app=boletos", &[], "`env`", "app=boletos&env=prod"),
-        (
-            "?app=boletos",
-            &["--env", ""],
-            "`env`",
-            "app=boletos&env=prod",
-        ),
-        ("", &["--env", "qa"], "`app`", "app=app&env=qa"),
+    for (query, options, missing) in [
+        ("", &[][..], "`app` and `env`"),
+        ("?app=&env=", &[], "`app` and `env`"),
+        ("?app=boletos", &[], "`env`"),
+        ("?app=boletos", &["--env", ""], "`env`"),
+        ("", &["--env", "qa"], "`app`"),
     ] {
         let output = lockctl(
             &format!("{}{query}", bare(&server)),
@@ -39,7 +34,7 @@ fn a_missing_or_empty_name_is_refused_with_the_pair_that_has_the_data() {
         let expected = [
             &format!("missing {missing}."),
             "?app=APP&env=ENV",
-            &format!("under {pair}."),
+            "ENV. No names were found",
         ];
         for words in expected {
             assert!(output.complaints.contains(words), "{words}: {output:?}");

@@ -6,9 +6,8 @@ use super::{MIN_WAIT, Stop, USAGE_ERROR, manager};
 use crate::manager::read_url;
 use crate::net::lock_url;
 
-/// The names under which a configuration without its own has stored its data.
-const UNNAMED_APP: &str = "app";
-const UNNAMED_ENV: &str = "prod";
+/// Stands in for a missing name, so that a manager can search for the real ones.
+const UNNAMED: &str = "unnamed";
 
 /// Leaves a missing or invalid URL to the manager's builder, which explains it.
 pub(super) async fn require(storage: &StorageArguments) -> Result<(), Stop> {
@@ -28,11 +27,11 @@ pub(super) async fn require(storage: &StorageArguments) -> Result<(), Stop> {
     let mut completed = storage.clone();
     let mut missing = Vec::new();
     if !has_app {
-        completed.app = Some(UNNAMED_APP.to_owned());
+        completed.app = Some(UNNAMED.to_owned());
         missing.push("`app`");
     }
     if !has_env {
-        completed.env = Some(UNNAMED_ENV.to_owned());
+        completed.env = Some(UNNAMED.to_owned());
         missing.push("`env`");
     }
     // This manager only searches for names.
@@ -43,7 +42,6 @@ pub(super) async fn require(storage: &StorageArguments) -> Result<(), Stop> {
         missing.join(" and ")
     );
     if locks.has_storage() {
-        let (app, env) = locks.system();
         let systems = locks.find_systems(MIN_WAIT).await.into_iter();
         let found: Vec<_> = systems
             .map(|(app, env)| format!("app={app}&env={env}"))
@@ -53,10 +51,7 @@ pub(super) async fn require(storage: &StorageArguments) -> Result<(), Stop> {
         } else {
             format!("Names found on the backend: {}", found.join(", "))
         };
-        message = format!(
-            "{message}. A service that has run with this configuration has stored its data under \
-             app={app}&env={env}. {found}"
-        );
+        message = format!("{message}. {found}");
     }
     Err(Stop::Failed(message, USAGE_ERROR))
 }

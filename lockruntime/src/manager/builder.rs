@@ -403,7 +403,7 @@ impl LockManagerBuilder {
         if let Some(missing) = missing
             && capabilities.across_processes
         {
-            return Err(naming.refuse_missing(missing, has_url));
+            return Err(Naming::refuse_missing(missing, has_url));
         }
         let storage = backend.name();
         let database = database.as_deref().map(slipped::hide_password);

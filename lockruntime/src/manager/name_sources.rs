@@ -52,7 +52,6 @@ impl NameSources {
             Some(_) if self.builder_beats_variable => None,
             Some(_) | None => variable(self.variable)?,
         };
-        // In the order in which they have decided where data is stored.
         let sources = [
             (self.builder, given.builder),
             (self.url, given.url),
@@ -88,13 +87,11 @@ impl NameSources {
         let other = describe(other);
         let name = self.name;
         ConfigError::new(format!(
-            "{place} and {other} differ; make them agree. This configuration has so far used \
-             {name}={used}, from {place}. Production must keep that name, because another one \
-             would split its locks and lose its results. But if that name belongs to another \
-             service or environment, as with production's URL or code in staging, keep the other \
-             one, or they share their results. If another manager gets its name from the \
-             variable, move the value into that manager's URL or builder, and leave this \
-             manager's name as it is"
+            "{place} and {other} differ; make them agree. The first gives {name}={used}. A \
+             running service must keep the name that it has, because another one would split its \
+             locks and lose its results. No other service or environment may take that name, or \
+             they share their results. If another manager gets its name from the variable, move \
+             the value into that manager's URL or builder"
         ))
     }
 }

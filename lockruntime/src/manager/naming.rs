@@ -12,7 +12,7 @@ use crate::net::lock_url::slipped;
 use crate::os::clock;
 use crate::token::ProcessId;
 
-/// The names of a manager that needs none. Stored data of a manager that was given none has them too.
+/// The names of a manager that needs none.
 const DEFAULT_APP: &str = "app";
 const DEFAULT_ENVIRONMENT: &str = "prod";
 
@@ -55,13 +55,8 @@ impl Naming {
         })
     }
 
-    /// The error for a manager that shares its keys, and lacks the names in `missing`. It shows the
-    /// pair under which this configuration stores its data, because another pair would split the
-    /// locks of a running service, and lose its results.
-    pub(crate) fn refuse_missing(&self, missing: &str, has_url: bool) -> ConfigError {
-        let mut names = self.prefix.split(':').skip(1);
-        let app = names.next().unwrap_or_default();
-        let environment = names.next().unwrap_or_default();
+    /// The error for a manager that shares its keys, and lacks the names in `missing`.
+    pub(crate) fn refuse_missing(missing: &str, has_url: bool) -> ConfigError {
         let how = if has_url {
             "Add them to the URL, as in ?app=billing&env=staging, or set LOCK_APP and LOCK_ENV"
         } else {
@@ -70,10 +65,7 @@ impl Naming {
         };
         ConfigError::new(format!(
             "the lock manager has no {missing}. Both names are part of every key, so that no other \
-             service or environment gets this one's locks and results. {how}. If this \
-             configuration is already in use, its data is stored under \
-             app={app}&env={environment}: keep exactly that pair in production, and give only the \
-             other environments a new env"
+             service or environment gets this one's locks and results. {how}"
         ))
     }
 

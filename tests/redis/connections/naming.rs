@@ -17,17 +17,20 @@ fn refusal(builder: LockManagerBuilder) -> String {
 }
 
 #[test]
-fn a_missing_or_empty_name_is_refused_with_the_pair_of_the_stored_data() {
+fn a_missing_or_empty_name_is_refused_without_a_guess_at_it() {
     let server = RedisServer::start();
-    for (query, missing, pair) in [
-        ("", "no `app` and no `env`.", "app=app&env=prod:"),
-        ("?app=boletos", "no `env`.", "app=boletos&env=prod:"),
-        ("?app=boletos&env=", "no `env`.", "app=boletos&env=prod:"),
-        ("?app=&env=staging", "no `app`.", "app=app&env=staging:"),
+    for (query, missing) in [
+        ("", "no `app` and no `env`."),
+        ("?app=boletos", "no `env`."),
+        ("?app=boletos&env=", "no `env`."),
+        ("?app=&env=staging", "no `app`."),
     ] {
         let url = format!("redis://{}{query}", server.address());
         let error = refusal(LockManager::builder().url(&url).environment(""));
-        assert!(error.contains(missing) && error.contains(pair), "{error}");
+        assert!(
+            error.contains(missing) && !error.contains("prod"),
+            "{error}"
+        );
     }
 }
 
@@ -44,7 +47,7 @@ fn a_backend_or_a_client_needs_the_names_whatever_its_url_says() {
     };
     for builder in builders() {
         let error = refusal(builder);
-        assert!(error.contains("app=app&env=prod:"), "{error}");
+        assert!(error.contains("no `app` and no `env`"), "{error}");
         assert!(error.contains(".environment("), "{error}");
     }
     for builder in builders() {
@@ -146,7 +149,7 @@ fn a_name_whose_sources_differ_is_refused_with_the_one_that_was_used() {
             .output()
             .unwrap();
         let printed = String::from_utf8_lossy(&output.stdout);
-        let expected = used.map_or("ok. 1 passed".to_owned(), |it| format!("so far used {it},"));
+        let expected = used.map_or("ok. 1 passed".to_owned(), |it| format!("first gives {it}."));
         assert!(printed.contains(&expected), "{how} {url}: {printed}");
     }
 }
