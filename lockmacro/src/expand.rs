@@ -129,7 +129,8 @@ mod tests {
     fn nothing_but_the_private_module_is_named() {
         let tokens = expanded(
             "key = [\"<a>:<b.c>\", \"x\"], lease = \"1s\", wait = w, mode = \"queue\", crate = rt, manager = m, when = c, guard = g, or_else = o, max_hold = \"1m\", \
-             min_hold = \"1s\", max_waiters = 3, permits = n, watchdog = false, on_lost = \"continue\", reentrant = true, release = \"background\", allow(literal_text)",
+             min_hold = \"1s\", max_waiters = 3, permits = n, watchdog = false, on_lost = \"continue\", reentrant = true, release = \"background\", \
+             on_mark = \"refuse\", allow(literal_text)",
             "async fn f(&self, a: A, P { b, .. }: P, _: W, w: D) -> R {}",
         );
         assert_eq!(tokens.matches("rt :: __private").count(), 1);
@@ -146,6 +147,8 @@ mod tests {
                 "Box",
                 "Continue",
                 "OnLost",
+                "OnMark",
+                "Refuse",
                 "and",
                 "Call",
                 "Duration",
@@ -181,6 +184,7 @@ mod tests {
                 "max_waiters",
                 "min_hold",
                 "on_lost",
+                "on_mark",
                 "permits",
                 "reentrant",
                 "u32",

@@ -36,7 +36,7 @@ use crate::error::LockError;
 pub use crate::fingerprint::Extras;
 use crate::guard::HeldLock;
 pub use crate::key::KeyText;
-pub use crate::options::{Mode, OnInterrupted, OnLost, Sharing};
+pub use crate::options::{Mode, OnInterrupted, OnLost, OnMark, Sharing};
 use crate::telemetry::CallSite;
 #[cfg(feature = "transaction")]
 pub use crate::transaction::{AsDatabase, Plan, TransactionOutput};

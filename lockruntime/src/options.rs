@@ -50,6 +50,37 @@ pub enum OnInterrupted {
     Refuse,
 }
 
+/// What a call without `once` does while its key has the
+/// [mark](crate::guide::once#after-an-interrupted-attempt) of an interrupted attempt.
+///
+/// A payment that times out releases its lock, although it may have charged. So every other
+/// function with its key should say whether it can run while that outcome is unknown. Without
+/// `on_mark`, a call runs and doesn't look for the mark.
+/// [Pay, cancel and expire](crate::guide::once#pay-cancel-and-expire) has a whole recipe.
+///
+/// The call looks once it has its lock, which takes one more request for each key, and counts
+/// towards its `wait`. If it can't read the mark, it fails, and its function doesn't run. It leaves
+/// no mark of its own, so it checks no durability, and waits for no replica. On a quorum, which has
+/// no marks, it returns [`LockError::Unsupported`](crate::LockError::Unsupported).
+///
+/// **A mark only says that the outcome is unknown.** A key whose payment has succeeded, or was
+/// resolved as done, has none, so your function must still check whether the order is paid.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[non_exhaustive]
+pub enum OnMark {
+    /// Run the function, in which [`HeldLock::was_interrupted`](crate::HeldLock::was_interrupted)
+    /// says whether there is a mark. Use this for work that is right whatever the outcome is, such
+    /// as saving what a webhook reports.
+    Run,
+    /// Return [`LockError::Interrupted`](crate::LockError::Interrupted), or skip the call in skip
+    /// mode. Use this for work that assumes that nothing was paid, such as cancelling an order or
+    /// freeing its seat.
+    ///
+    /// The call also fails after [Redis has lost its data](crate::guide::recovery#redis-has-lost-its-data),
+    /// because the marks are then gone. On one Redis and on Sentinel, that takes a further request.
+    Refuse,
+}
+
 /// How a lock is shared, as set by the `permits` and `access` arguments.
 ///
 /// All calls with `permits` on one key must use the same number, and you can't mix `permits` with
@@ -139,6 +170,8 @@ pub(crate) struct AcquireOptions {
     /// Whether the manager's `wait` and `max_waiters` apply.
     pub(crate) has_queue_limits: bool,
     pub(crate) on_lost: OnLost,
+    /// `None` if the call doesn't look for a mark.
+    pub(crate) on_mark: Option<OnMark>,
     /// The lease is renewed.
     pub(crate) watchdog: bool,
     /// A nested call may run under a lock that its call chain holds. `None` if the caller has said nothing.
@@ -166,6 +199,7 @@ impl Default for AcquireOptions {
             max_waiters: None,
             has_queue_limits: true,
             on_lost: OnLost::Cancel,
+            on_mark: None,
             watchdog: true,
             reentrant: None,
             endless: false,

@@ -91,3 +91,27 @@ on_each_driver! {
         }
     }
 }
+
+#[tokio::test]
+async fn a_transaction_with_on_mark_does_not_begin_at_a_mark() {
+    let bank = Bank::new();
+    let once = bank.locks.lock(&bank.key).once(DAY);
+    let timed_out = once.on_interrupted(OnInterrupted::Refuse).run(async {
+        lockruntime::start_effect();
+        Err::<(), _>("no answer")
+    });
+    timed_out.await.unwrap().unwrap_err();
+
+    let request = bank
+        .locks
+        .lock(&bank.key)
+        .on_mark(lockruntime::OnMark::Refuse);
+    let refused = request
+        .transaction(&bank.db, async |_| Ok::<(), ()>(()))
+        .await;
+    assert!(
+        matches!(refused, Err(LockError::Interrupted { .. })),
+        "{refused:?}"
+    );
+    assert!(bank.locks.forget_result(&bank.key).await.unwrap());
+}

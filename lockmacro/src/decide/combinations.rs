@@ -84,6 +84,10 @@ fn why_within_excludes(argument: Argument) -> Option<&'static str> {
              retry repeats any work outside the database. Give such work an idempotency key, or \
              its own function without `within`"
         }
+        Argument::OnMark => {
+            "marks are in the manager's backend, whose locks don't exclude this one. To share a \
+             key with a payment that leaves marks, use `transaction` in place of `within`"
+        }
         Argument::Transaction | Argument::Pool => {
             "`within` uses a transaction that you have opened, while `transaction` opens one from \
              a `pool`"
@@ -172,10 +176,6 @@ fn check_once(args: &Args, errors: &mut Vec<Error>) {
                 "distinguishes a retry from a different request",
             ),
             (
-                Argument::OnInterrupted,
-                "controls retries after an interrupted attempt",
-            ),
-            (
                 Argument::Ignore,
                 "names the arguments that a retry may change",
             ),
@@ -185,8 +185,22 @@ fn check_once(args: &Args, errors: &mut Vec<Error>) {
             let message = format!("`{name}` {what}, so it requires `once`: `once = \"{ttl}\"`");
             errors.extend(args.span(name).map(|span| Error::new(span, message)));
         }
+        if let Some(span) = args.span(Argument::OnInterrupted) {
+            let message = format!(
+                "`on_interrupted` controls retries after an interrupted attempt, so it requires \
+                 `once`: `once = \"{ttl}\"`. If this function only shares its key with a payment, \
+                 as its cancellation does, write `on_mark` instead"
+            );
+            errors.push(Error::new(span, message));
+        }
         return;
     };
+    if let Some(span) = args.span(Argument::OnMark) {
+        let message = "`on_mark` can't be combined with `once`, whose `on_interrupted` already says \
+                       what a call does at a mark. Write `on_interrupted` instead, or remove \
+                       `once` if this function only shares its key with a payment";
+        errors.push(Error::new(span, message));
+    }
     if let Some(extras) = args.span(Argument::FingerprintExtra)
         && (!args.has(Argument::Fingerprint) || args.has_fingerprint_off)
     {

@@ -23,6 +23,20 @@ pub(super) fn check(args: &Args, body: &TokenStream) -> Option<Mistake> {
              `once = \"forever\"` and `on_interrupted = \"refuse\"`, and without `within`",
         ));
     }
+    if args.has(Argument::OnMark) {
+        // That combination is already reported.
+        if args.has(Argument::Once) {
+            return None;
+        }
+        return Some(Mistake::unless(
+            "the effect belongs to a caller or another attribute with `once` and `on_interrupted`",
+            Check::EffectOfCaller,
+            effect?,
+            "`start_effect` protects nothing here, because `on_mark` only reads marks, and leaves \
+             none: after a timeout or a crash, a retry repeats the effect. Write \
+             `once = \"forever\", on_interrupted = \"refuse\"` in place of `on_mark`",
+        ));
+    }
     let once = args.span(Argument::Once)?;
     match args.span(Argument::OnInterrupted) {
         // Its writes roll back, so it is safe to repeat.
@@ -178,6 +192,10 @@ mod tests {
                 "needs `start_effect`",
             ),
             ("lease = '1s'", effect, ""),
+            ("on_mark = 'refuse'", "", ""),
+            ("on_mark = 'refuse'", effect, "only reads marks"),
+            ("on_mark = 'run'", spawned, "only reads marks"),
+            ("once = '1h', on_mark = 'run'", effect, ""),
         ] {
             let tokens = arguments.replace('\'', "\"").parse().unwrap();
             let args = Args::parse(tokens, &mut Vec::new());

@@ -64,6 +64,13 @@ fn set_options(plan: &Plan<'_>) -> TokenStream {
     let on_lost = args
         .continues_if_lost
         .then(|| mixed!(__lockruntime_private::OnLost::Continue));
+    let on_mark = args.refuses_at_mark.map(|refuses| {
+        if refuses {
+            mixed!(__lockruntime_private::OnMark::Refuse)
+        } else {
+            mixed!(__lockruntime_private::OnMark::Run)
+        }
+    });
     let options = [
         Some(set(mixed!(Call::mode), &mode)),
         plan.has_own_log.then(|| {
@@ -81,6 +88,7 @@ fn set_options(plan: &Plan<'_>) -> TokenStream {
         args.reentrant.map(|on| set(mixed!(Call::reentrant), &on)),
         plan.endless.map(|on| set(mixed!(Call::endless), &on)),
         on_lost.map(|on_lost| set(mixed!(Call::on_lost), &on_lost)),
+        on_mark.map(|on_mark| set(mixed!(Call::on_mark), &on_mark)),
     ];
     mixed!(#(#options)*)
 }

@@ -40,6 +40,8 @@ pub(crate) struct Args {
     pub(crate) endless: Option<bool>,
     /// The call returns an error after an interrupted attempt.
     pub(crate) refuses_if_interrupted: bool,
+    /// Without `once`: whether the call is refused while its key has a mark.
+    pub(crate) refuses_at_mark: Option<bool>,
     /// The name under which results are stored, if it isn't the function's.
     pub(crate) result_name: Option<LitStr>,
     /// The caller's transaction.
@@ -126,6 +128,7 @@ impl Args {
                 | Argument::Mode
                 | Argument::Ignore
                 | Argument::OnInterrupted
+                | Argument::OnMark
                 | Argument::ResultName
                 | Argument::Transaction
                 | Argument::Access
@@ -202,8 +205,9 @@ impl Args {
                 self.has_fingerprint_off = self.fingerprint.is_none();
             }
             Argument::OnInterrupted => {
-                self.refuses_if_interrupted = value::on_interrupted(&value()?)?
+                self.refuses_if_interrupted = value::refuses(known, &value()?)?
             }
+            Argument::OnMark => self.refuses_at_mark = Some(value::refuses(known, &value()?)?),
             Argument::ResultName => self.result_name = Some(value::result_name(&value()?)?),
             Argument::Within => self.within = Some(value::within(value()?)?),
             Argument::Transaction => self.transaction = Some(value::transaction(&value()?)?),
@@ -316,7 +320,7 @@ mod tests {
             "key = \"a:<id>\", lease = \"30s\", mode = \"queue\", wait = limit::<A, B>(x), crate = ::rt, manager = &self.locks, \
              when = !dry, or_else = |error| Answer::from(error), guard = lock, max_hold = \"5m\", min_hold = least, max_waiters = 3, \
              watchdog = false, on_lost = \"continue\", reentrant = false, release = \"background\", permits = slots, \
-             allow(literal_text, stacked_keys),",
+             on_mark = \"refuse\", allow(literal_text, stacked_keys),",
         );
         assert_eq!(errors, [""; 0]);
         assert_eq!(args.computed().len(), 7);
@@ -326,6 +330,7 @@ mod tests {
         assert_eq!((args.watchdog, args.reentrant), (Some(false), Some(false)));
         assert!(args.continues_if_lost && args.in_background && args.max_hold.is_some());
         assert_eq!(args.allowed, [Check::LiteralText, Check::StackedKeys]);
+        assert_eq!(args.refuses_at_mark, Some(true));
         assert_eq!(args.guard.unwrap(), "lock");
         assert_eq!(args.runtime.unwrap().to_token_stream().to_string(), ":: rt");
     }
@@ -390,7 +395,7 @@ mod tests {
             ("resource = \"a\"", "use `key` instead"),
             (
                 "colour = 3",
-                "the supported arguments are `key`, `with`, `lease`, `mode`, `wait`, `max_hold`, `min_hold`, `once`, `fingerprint`, `fingerprint_extra`, `ignore`, `on_interrupted`, `result_name`, `within`, `transaction`, `pool`, `max_waiters`, `permits`, `access`, `watchdog`, `on_lost`, \
+                "the supported arguments are `key`, `with`, `lease`, `mode`, `wait`, `max_hold`, `min_hold`, `once`, `fingerprint`, `fingerprint_extra`, `ignore`, `on_interrupted`, `on_mark`, `result_name`, `within`, `transaction`, `pool`, `max_waiters`, `permits`, `access`, `watchdog`, `on_lost`, \
                  `reentrant`, `endless`, `release`, `manager`, `or_else`, `when`, `guard`, `allow` and `crate`",
             ),
             ("fingerprint = \"<a>\"", "requires `once`"),
@@ -422,6 +427,21 @@ mod tests {
             (
                 "fixedRate = 2000",
                 "`LockManager::every(key, period).run(…)`",
+            ),
+            ("on_interrupted = \"run\"", "write `on_mark` instead"),
+            (
+                "on_mark = \"refus\"",
+                "unknown `on_mark` \"refus\"; did you mean \"refuse\"?",
+            ),
+            ("on_mark = true", "`on_mark = \"refuse\"`"),
+            ("on_marked = \"run\"", "did you mean `on_mark`?"),
+            (
+                "once = \"1h\", on_mark = \"run\"",
+                "`on_mark` can't be combined with `once`",
+            ),
+            (
+                "within = tx, on_mark = \"run\"",
+                "`on_mark` can't be combined with `within`",
             ),
             ("result_name = \"pay\"", "requires `once`"),
             (

@@ -44,6 +44,7 @@ arguments! {
     FingerprintExtra: "fingerprint_extra", "fingerprint_extra(coupon = order.coupon)";
     Ignore: "ignore", "ignore(bank)";
     OnInterrupted: "on_interrupted", "on_interrupted = \"refuse\"";
+    OnMark: "on_mark", "on_mark = \"refuse\"";
     ResultName: "result_name", "result_name = \"pay\"";
     Within: "within", "within = tx";
     Transaction: "transaction", "transaction = tx";

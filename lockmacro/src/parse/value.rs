@@ -327,15 +327,17 @@ pub(crate) fn on_lost(value: &Expr) -> Result<bool, Error> {
     }
 }
 
-/// Whether the call is refused.
-pub(crate) fn on_interrupted(value: &Expr) -> Result<bool, Error> {
+/// Whether `on_interrupted` or `on_mark` refuses the call.
+pub(crate) fn refuses(name: Argument, value: &Expr) -> Result<bool, Error> {
     let text = string(value).map(LitStr::value);
     let message = match text.as_deref() {
         Some("refuse") => return Ok(true),
         Some("run") => return Ok(false),
         text => match text.and_then(|text| Some((text, nearest(text, words::ON_INTERRUPTED)?))) {
-            Some((text, near)) => format!("unknown `on_interrupted` \"{text}\"; did you mean \"{near}\"?"),
-            None => "write `on_interrupted = \"refuse\"`, which returns an error, or `on_interrupted = \"run\"`".to_owned(),
+            Some((text, near)) => format!("unknown `{name}` \"{text}\"; did you mean \"{near}\"?"),
+            None => format!(
+                "write `{name} = \"refuse\"`, which returns an error, or `{name} = \"run\"`"
+            ),
         },
     };
     Err(Error::new_spanned(value, message))

@@ -100,7 +100,7 @@ mod state;
 pub(crate) mod tests;
 
 use std::num::NonZeroU32;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::task::Waker;
 use std::time::Duration;
@@ -146,6 +146,8 @@ pub(crate) struct Acquisition {
     pub(crate) runtime: Option<Id>,
     /// Why the backend isn't known to keep this call's result, so that its function must not start.
     pub(crate) durability_problem: OnceLock<BackendError>,
+    /// Whether the latest call with `on_mark` under this lock has found a mark.
+    pub(crate) found_mark: AtomicBool,
     /// The size of a large result that a direct request has found, which saves the watchdog a round trip.
     pub(crate) large_result: OnceLock<NonZeroU32>,
     /// Invariant 1, in nanoseconds of the boot-time clock; 0 while the lock isn't held.
@@ -181,6 +183,7 @@ impl Acquisition {
             since,
             runtime,
             durability_problem: OnceLock::new(),
+            found_mark: AtomicBool::new(false),
             large_result: OnceLock::new(),
             deadline: AtomicU64::new(0),
             state: Mutex::new(State::new()),

@@ -8,7 +8,7 @@ use std::time::Duration;
 use crate::backend::{BoxFuture, Holder};
 use crate::error::{BackendError, LockError, LossReason};
 use crate::key::LockKey;
-use crate::options::{Mode, OnInterrupted, OnLost, Sharing};
+use crate::options::{Mode, OnInterrupted, OnLost, OnMark, Sharing};
 use crate::stored::{AttemptEnd, CallKind, Mismatch, OnceCall};
 
 #[derive(Clone, Debug)]
@@ -31,6 +31,8 @@ pub(crate) struct CallSpec {
     /// A function that is running makes this call. A shutdown gives that function its time, so it doesn't refuse the call at once.
     pub(crate) inner: bool,
     pub(crate) on_lost: OnLost,
+    /// Without `once`. `None` if the call doesn't look for a mark.
+    pub(crate) on_mark: Option<OnMark>,
     pub(crate) wait: Option<Duration>,
     /// In queue mode: the longest queue that this call joins.
     pub(crate) max_waiters: Option<u32>,

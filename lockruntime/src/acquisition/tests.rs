@@ -35,6 +35,7 @@ pub(crate) fn spec(mode: Mode, wait: Option<u64>) -> CallSpec {
         inner: false,
         marks: false,
         has_own_log: false,
+        on_mark: None,
         is_transaction: false,
         find_commit: None,
         stuck_after: None,

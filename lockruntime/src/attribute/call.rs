@@ -5,7 +5,7 @@ use std::panic::Location;
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::templates::{self, LockKind, Site};
+use super::templates::{self, LockKind, Marks, Site};
 use crate::call::once::{Format, set_fingerprint};
 use crate::call::run::{self, Entering};
 use crate::call::{CallSpecs, Entered};
@@ -13,7 +13,7 @@ use crate::error::LockError;
 use crate::fingerprint::Extras;
 use crate::key::Filling;
 use crate::manager::{self, LockManager, NamedKey};
-use crate::options::{AcquireOptions, Mode, OnInterrupted, OnLost, Sharing};
+use crate::options::{AcquireOptions, Mode, OnInterrupted, OnLost, OnMark, Sharing};
 use crate::stored::{Function, OnceCall, OnceOptions};
 use crate::telemetry::CallSite;
 
@@ -247,13 +247,28 @@ impl Call {
     /// Notes the templates of the keys, to warn about functions that don't exclude each other.
     pub(super) fn note_templates(&self, kind: LockKind, manager: &LockManager) {
         let note = |key: &CallKey| {
-            templates::note(self.0.site, key.template, kind, manager.key_prefix());
+            let marks = || self.classify_marks(kind, manager);
+            templates::note(self.0.site, key.template, kind, marks, manager.key_prefix());
         };
         if self.0.last == Last::Key {
             self.0.before.iter().for_each(note);
             note(&self.0.key);
         } else {
             note(self.first_key());
+        }
+    }
+
+    #[cold]
+    fn classify_marks(&self, kind: LockKind, manager: &LockManager) -> Marks {
+        if kind == LockKind::Within || !manager.capabilities().marks {
+            return Marks::Unconcerned;
+        }
+        let options = &self.0.options;
+        match &self.0.once {
+            // A transaction without that argument rolls back, so its outcome is never unknown.
+            Some(once) if once.options.on_interrupted.is_some() => Marks::Leaves,
+            None if options.on_mark.is_none() && options.sharing.is_alone() => Marks::Ignores,
+            Some(_) | None => Marks::Unconcerned,
         }
     }
 
@@ -347,6 +362,13 @@ impl Call {
     #[must_use]
     pub fn on_lost(mut self, on_lost: OnLost) -> Self {
         self.0.options.on_lost = on_lost;
+        self
+    }
+
+    /// The `on_mark` argument.
+    #[must_use]
+    pub fn on_mark(mut self, on_mark: OnMark) -> Self {
+        self.0.options.on_mark = Some(on_mark);
         self
     }
 

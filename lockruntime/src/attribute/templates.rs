@@ -1,5 +1,6 @@
 //! Warns if two functions have the same key template, but don't exclude each other: one has
-//! `within` and the other a plain lock, or their managers have different names.
+//! `within` and the other a plain lock, or their managers have different names. Also warns if one
+//! leaves marks that the other ignores.
 //!
 //! There is one entry for each key of each attribute, however many managers call it.
 
@@ -21,6 +22,16 @@ pub(super) enum LockKind {
     Transaction,
 }
 
+/// What a function has to do with the marks on its key.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Marks {
+    /// It has `once` and `on_interrupted`.
+    Leaves,
+    /// It holds the key alone, with neither `once` nor `on_mark`.
+    Ignores,
+    Unconcerned,
+}
+
 /// An annotated function. Methods of different types can share a path, and functions from one
 /// `macro_rules` call share a location.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -34,6 +45,7 @@ struct Usage {
     site: Site,
     template: &'static str,
     kind: LockKind,
+    marks: Marks,
     /// The key prefix, made of `app` and `env`, of the manager that this function used first.
     prefix: Box<str>,
     /// A second prefix, if the function has used a manager with other names. Two are enough to
@@ -44,6 +56,8 @@ struct Usage {
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Mismatch {
     Kinds,
+    /// This function ignores marks. Each such function needs its own edit, and so its own warning.
+    Marks(Site),
     Names,
 }
 
@@ -52,7 +66,13 @@ static USAGES: [List<Usage>; 61] = [const { List::new() }; 61];
 static WARNED: List<(Mismatch, &str)> = List::new();
 
 /// Notes a call whose manager has this key prefix. Each mismatch warns once per template.
-pub(super) fn note(site: Site, template: &'static str, kind: LockKind, prefix: &str) {
+pub(super) fn note(
+    site: Site,
+    template: &'static str,
+    kind: LockKind,
+    marks: impl Fn() -> Marks,
+    prefix: &str,
+) {
     // without that feature, a warning goes nowhere
     if !cfg!(feature = "tracing") {
         return;
@@ -72,6 +92,7 @@ pub(super) fn note(site: Site, template: &'static str, kind: LockKind, prefix: &
             site,
             template,
             kind,
+            marks: marks(),
             prefix: prefix.into(),
             other_prefix: OnceLock::new(),
         },
@@ -125,7 +146,25 @@ fn warn_of_mismatches(usage: &Usage, prefix: &str) {
                 usage.site.path, other.site.path
             );
             warn_once(Mismatch::Names, advice);
+        } else if let Some((once, plain)) = find_ignored_marks(usage, other) {
+            let advice = format!(
+                "`{}` shares the key {:?} with `{}`, and runs even while nobody knows whether an \
+                 interrupted attempt of that function has done its work. Add \
+                 `on_mark = \"refuse\"` to its attribute if it cancels or frees something, or \
+                 `on_mark = \"run\"` if it is right whatever that outcome is",
+                plain.site.path, plain.template, once.site.path
+            );
+            warn_once(Mismatch::Marks(plain.site), advice);
         }
+    }
+}
+
+/// Returns the function that leaves marks, and then the one that ignores them.
+fn find_ignored_marks<'a>(one: &'a Usage, other: &'a Usage) -> Option<(&'a Usage, &'a Usage)> {
+    match (one.marks, other.marks) {
+        (Marks::Leaves, Marks::Ignores) => Some((one, other)),
+        (Marks::Ignores, Marks::Leaves) => Some((other, one)),
+        _ => None,
     }
 }
 

@@ -297,6 +297,13 @@ pub trait Backend: fmt::Debug + Send + Sync + 'static {
         Box::pin(std::future::ready(proof))
     }
 
+    /// Fails if the backend is known to have lost its data, so that a key without a mark proves
+    /// nothing. Each call with `on_mark = "refuse"` asks this after it has found no mark. By default
+    /// it passes, so a wrapper must forward it.
+    fn check_data_loss(&self) -> BoxFuture<Result<(), BackendError>> {
+        Box::pin(std::future::ready(Ok(())))
+    }
+
     /// Creates or upgrades what the backend needs, such as tables, and returns how many steps that
     /// took. By default there are none.
     fn migrate(&self) -> BoxFuture<Result<usize, BackendError>> {

@@ -118,6 +118,10 @@ macro_rules! forward {
             (**self).describe_servers()
         }
 
+        fn check_data_loss(&self) -> BoxFuture<Result<(), BackendError>> {
+            (**self).check_data_loss()
+        }
+
         fn clear_data_loss(&self) -> BoxFuture<Result<bool, BackendError>> {
             (**self).clear_data_loss()
         }

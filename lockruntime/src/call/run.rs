@@ -23,7 +23,7 @@ use std::task::{Context, Poll, ready};
 
 use futures_util::future::{FutureExt, join};
 
-use super::admission::admit;
+use super::admission::{admit, check_marks};
 use super::{CallSpecs, Entered, run_to_end, several};
 use crate::call::nesting::{self, ChainEntry, NewEntry};
 use crate::error::{LockError, LossReason};
@@ -465,9 +465,13 @@ pub(crate) async fn enter(watchdog: &Watchdog, specs: CallSpecs) -> Result<Enter
     let sharing = spec.sharing;
     let (lock, guard, permits, nested_spec) = match nesting::holder(watchdog, &spec.record) {
         Some(outer) => {
+            let looks_since = spec.on_mark.is_some().then(clock::now);
             let (permit, key) = outer.enter(&spec, &[]).await?;
-            run_to_end::note_lock(watchdog);
             let lock = crate::guard::HeldLock::new(key, watchdog.downgrade());
+            if let Some(since) = looks_since {
+                Box::pin(check_marks(watchdog, &lock, &spec, since)).await?;
+            }
+            run_to_end::note_lock(watchdog);
             (lock, None, vec![permit], Some(spec))
         }
         None => {

@@ -163,6 +163,8 @@ async fn take(
     let wait = several.specs.first().and_then(|spec| spec.wait);
     let renewed = several.specs.first().filter(|spec| spec.watchdog);
     let renewed_lease = renewed.map(|spec| spec.lease);
+    let with_on_mark = several.specs.first().filter(|spec| spec.on_mark.is_some());
+    let with_on_mark = with_on_mark.cloned().map(Box::new);
     let mut taken = Taken::default();
     let mut specs = several.specs.into_iter().peekable();
     while let Some(mut spec) = specs.next() {
@@ -226,6 +228,13 @@ async fn take(
     }
     taken.losses.clear();
     taken.own = LockGuard::joined(taken.own).into_iter().collect();
+    if let Some(spec) = with_on_mark {
+        let keys = taken.keys.iter().map(|new| new.key.clone()).collect();
+        let lock = HeldLock::of_keys(keys, watchdog.downgrade());
+        if let Err(error) = Box::pin(admission::check_marks(watchdog, &lock, &spec, begin)).await {
+            return Err(give_up(taken, error, wait).await);
+        }
+    }
     if let Some(guard) = taken.own.first() {
         // so that the function starts with a full lease for each key
         if let Some(Unrenewed { lease, .. }) = unrenewed
@@ -326,7 +335,7 @@ async fn give_up(taken: Taken, mut error: LockError, wait: Option<Duration>) -> 
         *waited = wait;
     }
     if let Some(guard) = LockGuard::joined(taken.own)
-        && error.is_busy()
+        && (error.is_busy() || matches!(error, LockError::Interrupted { .. }))
     {
         drop(guard.release().await);
     }

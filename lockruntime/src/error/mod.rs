@@ -64,7 +64,7 @@ pub enum LockError {
     #[error("lock {key:?} is busy{}", busy_details(*.waiting, *.remaining))]
     #[non_exhaustive]
     Busy {
-        /// The key that is held.
+        /// The key that is held, or that a call with `on_mark` has skipped for its mark.
         key: LockKey,
         /// The mode of the call.
         mode: Mode,
@@ -353,8 +353,8 @@ pub enum LockError {
         /// What isn't supported.
         what: &'static str,
     },
-    /// An earlier `once` attempt was interrupted, and this call has `on_interrupted = "refuse"`, so
-    /// its function didn't run.
+    /// An earlier `once` attempt was interrupted, and this call has `on_interrupted = "refuse"` or
+    /// `on_mark = "refuse"`, so its function didn't run.
     ///
     /// Check what that attempt did, and record the answer with `lockctl resolve` or
     /// [`resolve`](crate::LockManager::resolve). See [`guide::once`](crate::guide::once#unknown-outcomes).

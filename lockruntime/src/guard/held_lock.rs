@@ -3,6 +3,7 @@
 use std::fmt;
 use std::iter::once;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use futures_util::future::join_all;
@@ -167,14 +168,16 @@ impl HeldLock {
     /// An attempt that returned `Err` only counts if it had called
     /// [`start_effect`](crate::start_effect), so call that before a request that can time out.
     ///
-    /// Always `false` without `once`, and on a backend without
+    /// Only a call with `once` or [`on_mark`](crate::OnMark) looks for the mark of such an attempt.
+    /// So this is `false` under any other lock, and on a backend without
     /// [`marks`](crate::backend::Capabilities::marks).
     #[must_use]
     pub fn was_interrupted(&self) -> bool {
-        let mut calls = self
-            .keys()
-            .filter_map(|key| key.acquisition.spec.once.as_ref());
-        calls.any(|once| once.found_mark())
+        self.keys().any(|key| {
+            let once = key.acquisition.spec.once.as_ref();
+            once.is_some_and(|once| once.found_mark())
+                || key.acquisition.found_mark.load(Ordering::Relaxed)
+        })
     }
 
     /// The watchdog, unless the lock and its manager are gone.

@@ -2,6 +2,7 @@
 
 use std::fmt;
 use std::future::Future;
+use std::marker::PhantomData;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,7 +12,7 @@ use crate::error::LockError;
 use crate::guard::LockGuard;
 use crate::key::LockKey;
 use crate::manager::{LockManager, NamedKey};
-use crate::options::{AcquireOptions, Mode, OnLost, Sharing};
+use crate::options::{AcquireOptions, Mode, OnLost, OnMark, Sharing};
 use crate::os::blocking::block_on;
 use crate::stored::OnceCall;
 use crate::telemetry::{CallSite, NO_TEMPLATE};
@@ -48,6 +49,7 @@ use crate::telemetry::{CallSite, NO_TEMPLATE};
 /// | Run code under the lock | [`run`], [`run_or_skip`], [`blocking_run`] |
 /// | Get a guard | [`acquire`], [`try_acquire`], [`acquire_or_skip`], [`blocking_acquire`] |
 /// | Store and replay the result | [`once`] |
+/// | Stay out while a payment's outcome is unknown | [`on_mark`] |
 /// | Lock in your own transaction | [`acquire_within`], [`try_acquire_within`] |
 /// | Run a fenced transaction | [`transaction`] |
 /// | Limit the wait | [`wait`], [`max_waiters`] |
@@ -67,6 +69,7 @@ use crate::telemetry::{CallSite, NO_TEMPLATE};
 /// [`min_hold`]: Self::min_hold
 /// [`name_of`]: Self::name_of
 /// [`on_lost`]: Self::on_lost
+/// [`on_mark`]: Self::on_mark
 /// [`once`]: Self::once
 /// [`permits`]: Self::permits
 /// [`read`]: Self::read
@@ -84,13 +87,15 @@ use crate::telemetry::{CallSite, NO_TEMPLATE};
 /// [`transaction`]: #method.transaction
 #[derive(Clone, Debug)]
 #[must_use = "a request does nothing until you call `acquire`, `try_acquire` or `run`"]
-pub struct LockRequest<'a> {
+pub struct LockRequest<'a, Choice = ()> {
     pub(super) manager: &'a LockManager,
     keys: Keys<'a>,
     pub(super) options: AcquireOptions,
     name_of: &'a str,
     pub(super) template: &'static str,
     pub(super) site: CallSite,
+    /// [`OnMark`] after `on_mark`, which hides the methods that can't honour it.
+    choice: PhantomData<Choice>,
 }
 
 #[derive(Clone, Debug)]
@@ -109,9 +114,54 @@ impl<'a> LockRequest<'a> {
             name_of: "",
             template: NO_TEMPLATE,
             site: CallSite::caller(),
+            choice: PhantomData,
         }
     }
 
+    /// Sets what the call does while its key has the mark of an interrupted attempt. By default it
+    /// runs, and doesn't look. [`OnMark`] has the rules.
+    ///
+    /// Each way to run or acquire honours this, and the `…_or_skip` methods return `None` in place
+    /// of the refusal. The request then has neither [`once`](Self::once), which takes
+    /// `on_interrupted` instead, nor `acquire_within`, whose lock isn't in the backend.
+    ///
+    /// # Examples
+    ///
+    /// ```
+    /// use std::time::Duration;
+    ///
+    /// use lockruntime::{LockError, OnInterrupted, OnMark};
+    ///
+    /// # #[tokio::main] async fn main() -> Result<(), LockError> {
+    /// # let locks = lockruntime::LockManager::memory();
+    /// let order = locks.lock("order:42");
+    /// let pay = order.clone().once(Duration::MAX).on_interrupted(OnInterrupted::Refuse);
+    /// let charge = async {
+    ///     lockruntime::start_effect();
+    ///     Err::<u64, _>("the bank has timed out")
+    /// };
+    /// assert!(pay.run(charge).await?.is_err());
+    ///
+    /// // The order may be paid, so nobody can cancel it until its mark is resolved.
+    /// let cancelled = order.on_mark(OnMark::Refuse).run(async { "cancelled" }).await;
+    /// assert!(matches!(cancelled, Err(LockError::Interrupted { .. })));
+    /// # Ok(()) }
+    /// ```
+    pub fn on_mark(mut self, on_mark: OnMark) -> LockRequest<'a, OnMark> {
+        self.options.on_mark = Some(on_mark);
+        LockRequest {
+            manager: self.manager,
+            keys: self.keys,
+            options: self.options,
+            name_of: self.name_of,
+            template: self.template,
+            site: self.site,
+            choice: PhantomData,
+        }
+    }
+}
+
+impl<'a, Choice> LockRequest<'a, Choice> {
     /// Sets how long the lock lasts without a renewal.
     ///
     /// It must be between 100 ms and 24 h (60 s on a quorum). Otherwise the call returns

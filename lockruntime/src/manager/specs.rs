@@ -94,6 +94,10 @@ impl LockManager {
         if let Some(what) = unsupported {
             return Err(LockError::Unsupported { key, mode, what });
         }
+        if options.on_mark.is_some() && !self.inner.capabilities.marks {
+            let what = "marks of interrupted attempts, which `on_mark` needs";
+            return Err(LockError::Unsupported { key, mode, what });
+        }
         if sharing == Sharing::Permits(0) {
             return Err(LockError::InvalidPermits { key, mode });
         }
@@ -115,6 +119,7 @@ impl LockManager {
             reentrant: options.reentrant,
             inner,
             on_lost: options.on_lost,
+            on_mark: options.on_mark,
             wait: options.wait.or(default_wait).filter(waits),
             max_waiters: options.max_waiters.or(default_max_waiters),
             max_hold: options.max_hold,

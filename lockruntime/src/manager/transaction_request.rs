@@ -12,7 +12,7 @@ use crate::options::Mode;
 use crate::stored::{OnceCall, StoredResult};
 use crate::transaction::{self, AsDatabase, Database, Driver, Plan, Progress};
 
-impl LockRequest<'_> {
+impl<Choice> LockRequest<'_, Choice> {
     /// Waits for the lock, runs `function` in a transaction that the lock fences, and releases the lock. `Ok` commits. See the
     /// [guide](crate::guide::within#letting-the-library-open-the-transaction).
     ///

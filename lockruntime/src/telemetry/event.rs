@@ -229,13 +229,14 @@ pub enum Event<'a> {
         #[doc(hidden)]
         failed_after_effect: bool,
     },
-    /// A call with `once` got its lock, and found the mark of an interrupted attempt.
+    /// A call with `once`, or with `on_mark = "refuse"`, got its lock, and found the mark of an
+    /// interrupted attempt.
     #[non_exhaustive]
     MarkFound {
         /// The lock and its call.
         lock: Subject<'a>,
-        /// The function doesn't run, because of `on_interrupted = "refuse"`, or because the mark
-        /// has another fingerprint.
+        /// The function doesn't run, because of `"refuse"`, or because the mark has another
+        /// fingerprint.
         refused: bool,
     },
     /// A holder terminated a PostgreSQL connection whose transaction was still blocking the key.

@@ -236,6 +236,10 @@ impl Backend for FaultyBackend {
         self.inner.confirm_writes()
     }
 
+    fn check_data_loss(&self) -> BoxFuture<Result<(), BackendError>> {
+        self.call(INSPECTION, |inner| inner.check_data_loss())
+    }
+
     fn migrate(&self) -> BoxFuture<Result<usize, BackendError>> {
         self.inner.migrate()
     }

@@ -264,6 +264,7 @@ macro_rules! cases {
             an_error_that_arrives_late_still_removes_its_mark
             a_mark_ends_with_the_time_of_once
             a_mark_can_be_forgotten_during_min_hold
+            a_plain_call_with_on_mark_finds_the_mark_of_the_previous_holder
         ] }
         $crate::module! { $attribute mark_requests Virtual [
             a_repeated_acquire_sets_one_mark_which_a_withdrawal_removes

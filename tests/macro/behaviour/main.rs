@@ -12,6 +12,7 @@ mod leader;
 mod limits;
 mod literal_keys;
 mod manager;
+mod on_mark;
 mod or_else;
 mod outcomes;
 mod reentry;

@@ -581,6 +581,11 @@ impl Backend for RedisBackend {
         Box::pin(async move { shared.describe_servers().await })
     }
 
+    fn check_data_loss(&self) -> BoxFuture<Result<(), BackendError>> {
+        let shared = Arc::clone(&self.shared);
+        Box::pin(async move { shared.check_data_loss().await })
+    }
+
     fn clear_data_loss(&self) -> BoxFuture<Result<bool, BackendError>> {
         let shared = Arc::clone(&self.shared);
         Box::pin(async move { shared.clear_data_loss().await })

@@ -1,8 +1,10 @@
 //! Decides whether a function starts, or a guard is returned. [`admit`] has the order:
 //!
 //! ```text
-//! lock ──► make the mark safe ──► check for a shutdown ──► note the work
+//! lock ──► make its mark safe, or look for an earlier one ──► check for a shutdown ──► note the work
 //! ```
+//!
+//! A list of keys and a nested call get their locks in other ways, and then take the same steps.
 //!
 //! 1. The check for a shutdown follows every wait. A shutdown takes a call that holds its lock for
 //!    a running function, so nothing else would keep it from starting too late to finish.
@@ -11,8 +13,10 @@
 //! 3. Until then the attempt hasn't begun, so its release removes its mark. The futures can thus be
 //!    dropped at any point.
 
+mod on_mark;
 mod safe_mark;
 
+pub(super) use on_mark::check_marks;
 #[cfg(feature = "transaction")]
 pub(crate) use safe_mark::require_safe_mark;
 
@@ -28,10 +32,13 @@ pub(crate) async fn admit(
     mut spec: Box<CallSpec>,
 ) -> Result<LockGuard, LockError> {
     let refuses = spec.refuses_after_interruption();
+    let has_on_mark = spec.on_mark.is_some();
     let find_commit = spec.find_commit.take();
     let mut guard = lock_key(watchdog, spec).await?;
     if refuses && !safe_mark::is_safe_at_once(watchdog, &guard) {
         guard = Box::pin(safe_mark::make_safe(watchdog, guard, find_commit)).await?;
+    } else if has_on_mark {
+        guard = Box::pin(on_mark::check_guard(watchdog, guard)).await?;
     }
     if let Err(error) = start(watchdog, &guard) {
         // This is awaited, because a program that exits at the error would leave the mark.

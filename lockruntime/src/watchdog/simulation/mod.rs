@@ -702,6 +702,7 @@ impl World {
             inner: self.rng.random_range(0..3) == 0,
             marks: once,
             has_own_log: false,
+            on_mark: None,
             is_transaction: false,
             find_commit: None,
             stuck_after: None,

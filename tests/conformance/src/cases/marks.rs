@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use lockruntime::{Done, LockError, LockManager, OnInterrupted};
+use lockruntime::{Done, LockError, LockManager, OnInterrupted, OnMark};
 use tokio::sync::Notify;
 use tokio::task::JoinHandle;
 
@@ -275,4 +275,31 @@ pub async fn a_mark_can_be_forgotten_during_min_hold(scene: Scene) {
     _ = manager.evict(&scene.key, owner).await.unwrap();
     assert!(!scene.is_told(&manager).await);
     scene.end(0).await;
+}
+
+/// The refusing call is waiting already, so it gets the lock by a handoff.
+pub async fn a_plain_call_with_on_mark_finds_the_mark_of_the_previous_holder(scene: Scene) {
+    let (manager, other) = (scene.manager(), scene.manager());
+    let (call, panics) = scene.attempt(&manager, DAY).await;
+    let plain = |on_mark| {
+        other
+            .lock(&scene.key)
+            .on_mark(on_mark)
+            .run(async { told() })
+    };
+    let interrupt = async {
+        scene.until_waiting(1).await;
+        panics.notify_one();
+    };
+    let (refused, ()) = tokio::join!(plain(OnMark::Refuse), interrupt);
+    assert!(
+        matches!(refused, Err(LockError::Interrupted { .. })),
+        "{refused:?}"
+    );
+    assert!(call.await.unwrap_err().is_panic());
+    assert!(plain(OnMark::Run).await.unwrap());
+
+    scene.assert_marked(&other, "a plain call").await;
+    assert!(!plain(OnMark::Refuse).await.unwrap());
+    scene.end(1).await;
 }

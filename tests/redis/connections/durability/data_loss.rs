@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicU32, Ordering::SeqCst};
 use std::time::Duration;
 
 use futures_util::future::{join, join_all};
-use lockruntime::{Finding, LockManager};
+use lockruntime::{Finding, LockError, LockManager, OnMark};
 use tests::fault::{Close, Proxy};
 use tests::lockctl::lockctl;
 use tests::server::{Folder, Settings, documented_rights};
@@ -124,6 +124,41 @@ async fn an_empty_restart_stops_every_process_until_an_operator_resumes() {
     await_payment(&new, 4).await;
     assert!(old.health().await.unwrap().is_sound());
     assert!(!doctor(&server.url()).contains(LOSS));
+}
+
+async fn run_plain(locks: &LockManager, on_mark: OnMark) -> Result<(), LockError> {
+    locks.lock("durable:1").on_mark(on_mark).run(async {}).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_plain_call_that_refuses_at_a_mark_stops_until_an_operator_resumes() {
+    let server = RedisServer::start_durable();
+    let payer = manager(&server.url());
+    let job = manager(&server.url());
+    payer.scope(pay(0)).await.unwrap();
+    run_plain(&payer, OnMark::Refuse).await.unwrap();
+
+    // No connection breaks, so only the payer's own call can notice this.
+    server.raw().run::<()>(&["FLUSHALL"]);
+    for locks in [&payer, &job] {
+        let error = run_plain(locks, OnMark::Refuse).await.unwrap_err();
+        assert!(format!("{error:#}").contains("lockctl resume"), "{error:#}");
+        assert!(!error.is_retryable(), "{error:#}");
+        run_plain(locks, OnMark::Run).await.unwrap();
+    }
+    run_lockctl(&server.url(), &["resume"]);
+    for locks in [&job, &payer, &job] {
+        run_plain(locks, OnMark::Refuse).await.unwrap();
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_plain_call_with_on_mark_needs_no_durability_and_writes_no_marker() {
+    let server = RedisServer::start();
+    let locks = manager(&server.url());
+    run_plain(&locks, OnMark::Refuse).await.unwrap();
+    assert_eq!(read_marker(&server), None);
+    assert_refused(&locks, 1).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

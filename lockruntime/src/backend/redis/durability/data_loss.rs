@@ -1,22 +1,38 @@
 //! Shows operators that the [marker](super::marker) says `lost`, and records their decision.
 //!
-//! This asks the server, and not what the process remembers, so it also works in `lockctl`.
+//! This asks the server, and not what the process remembers, so it also works in `lockctl`. A call
+//! with `on_mark = "refuse"` asks here too, because it runs no check of durability.
 
 use redis::Cmd;
 
 use super::marker::{CLEARED, LOST, Marker};
 use super::verdict::REFUSALS;
-use crate::backend::BackendError;
 use crate::backend::redis::{
     CONNECT_LIMIT, RedisShared, SNAPSHOT_TIMEOUT, no_reply, reply, server_error,
 };
+use crate::backend::{BackendError, BackendErrorKind};
 use crate::os::clock::millis_up;
 use crate::stored::FOREVER;
 
 impl RedisShared {
     /// Whether the marker says `lost`. This only reads, and needs no check of durability.
     async fn has_lost_data(&self) -> Result<bool, BackendError> {
-        self.ask_marker(|key| Cmd::get(key)).await
+        self.ask_marker(|marker| Cmd::get(&marker.key)).await
+    }
+
+    /// Fails if the marker says `lost`, or if it would after this process's next look.
+    pub(crate) async fn check_data_loss(&self) -> Result<(), BackendError> {
+        let is_lost = self.ask_marker(Marker::build_question).await?;
+        match self.marker() {
+            Some(marker) if is_lost => {
+                let problem = format!(
+                    "{}. Until then, calls with on_mark = \"refuse\" fail, because the marks are gone",
+                    marker.describe_loss(self.topology.name())
+                );
+                Err(BackendError::new(BackendErrorKind::Unsupported, problem))
+            }
+            Some(_) | None => Ok(()),
+        }
     }
 
     /// Describes how the marker stops calls that refuse, for `health` and `doctor`. Their other
@@ -37,8 +53,8 @@ impl RedisShared {
     /// Writes `cleared`, and returns whether the marker said `lost`. It also writes over an id, or
     /// on an empty server, because a process that remembers another id may connect later.
     pub(crate) async fn clear_data_loss(&self) -> Result<bool, BackendError> {
-        self.ask_marker(|key| {
-            let mut command = Cmd::set(key, CLEARED);
+        self.ask_marker(|marker| {
+            let mut command = Cmd::set(&marker.key, CLEARED);
             command.arg("PX").arg(millis_up(FOREVER)).arg("GET");
             command
         })
@@ -46,7 +62,7 @@ impl RedisShared {
     }
 
     /// Sends a command that replies with the marker's value, and returns whether that is `lost`.
-    async fn ask_marker(&self, build: impl FnOnce(&str) -> Cmd) -> Result<bool, BackendError> {
+    async fn ask_marker(&self, build: impl FnOnce(&Marker) -> Cmd) -> Result<bool, BackendError> {
         let Some(server) = self.topology.single() else {
             return Ok(false);
         };
@@ -55,7 +71,7 @@ impl RedisShared {
         let Some(marker) = self.marker() else {
             return Ok(false);
         };
-        let command = build(&marker.key);
+        let command = build(marker);
         let sent = connection.within(SNAPSHOT_TIMEOUT, connection.send(&command));
         let value = match sent.await {
             Some(Ok(value)) => value,

@@ -100,6 +100,15 @@ impl Marker {
         Some(Err(error))
     }
 
+    /// A command whose reply is `lost` after a loss. A process that has paid compares the marker,
+    /// because its next look may be a minute away, while any other can only read it.
+    pub(super) fn build_question(&self) -> Cmd {
+        if lock(&self.memory).is_none() {
+            return Cmd::get(&self.key);
+        }
+        self.build_comparison(clock::now())
+    }
+
     fn build_comparison(&self, now: Moment) -> Cmd {
         Script::new(SCRIPT).whole(1, |command| {
             command.arg(&self.key).arg(ProcessId::random().to_string());

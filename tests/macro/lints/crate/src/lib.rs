@@ -101,6 +101,7 @@ pub async fn only_in_the_key(id: u64) -> Answer<usize> {
     watchdog = true,
     reentrant = false,
     on_lost = "continue",
+    on_mark = "refuse",
     release = "background",
     manager = locks,
     when = !dry_run

@@ -170,3 +170,7 @@ async fn effect_beside_a_transaction<D: Driver>(db: &Database<D>) -> Result<(), 
 async fn once_outside_on_purpose(tx: &mut Open) -> Result<(), LockError> {
     Ok(())
 }
+
+async fn on_mark_within(locks: &lockruntime::LockManager, tx: &mut Open) {
+    locks.lock("a").on_mark(lockruntime::OnMark::Run).acquire_within(tx).await; //~ no method named `acquire_within`
+}
