@@ -30,6 +30,7 @@ mod reconciling;
 mod repairs;
 mod requests;
 mod rolling;
+mod seats;
 mod serve;
 mod tenants;
 mod term_tasks;

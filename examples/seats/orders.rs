@@ -1,0 +1,64 @@
+//! The functions that change an order. They share its key, and with it the mark of a payment whose
+//! outcome is unknown.
+
+use lockruntime::{Resolution, Resolved, distributed_lock, key, start_effect};
+
+use super::shop::{Error, Shop};
+use crate::bank::{Charge, Receipt};
+
+// Begin once.md
+#[distributed_lock(key = "order:<id>", once = "forever", on_interrupted = "refuse", fingerprint = user, ignore(shop), guard = lock, wait = "8s")]
+pub async fn pay(shop: &Shop, user: u64, id: u64) -> Result<Receipt, Error> {
+    let cents = shop.start_payment(user, id, lock.fencing_token()).await?;
+    let effect = start_effect();
+    let Charge::Paid(receipt) = shop.bank.charge(id, cents).await? else {
+        effect.did_not_happen();
+        return Err("the card was declined".into());
+    };
+    shop.set_paid(id).await.map(|()| receipt)
+}
+
+#[distributed_lock(key = "order:<id>", on_mark = "refuse", guard = lock, wait = "8s")]
+pub async fn cancel(shop: &Shop, user: u64, id: u64) -> Result<(), Error> {
+    match shop.locks.stored_result(&key!("order:<id>")).await? {
+        Some(_) => Err("the order is paid".into()), // Its row may not say so after a `resolve`.
+        None => shop.free_seat(user, id, lock.fencing_token()).await,
+    }
+}
+
+#[distributed_lock(key = "order:<id>", on_mark = "refuse", mode = "skip")]
+pub async fn expire(shop: &Shop, user: u64, id: u64) -> Result<(), Error> {
+    cancel(shop, user, id).await
+}
+// End once.md
+
+/// One run of the job that frees expired holds. An order that it skips stays for the next run.
+pub async fn expire_holds(shop: &Shop) -> Result<(), Error> {
+    for (user, id) in shop.list_expired().await? {
+        if let Err(error) = expire(shop, user, id).await {
+            tracing::warn!(id, ?error, "the hold wasn't freed");
+        }
+    }
+    Ok(())
+}
+
+/// Handles the bank's webhook. Answer an `Err` with a 503, so that the bank sends it again.
+///
+/// This doesn't wait for the order's lock, because the bank may only answer the charge once its
+/// webhook has returned.
+pub async fn confirm(shop: &Shop, id: u64) -> Result<(), Error> {
+    // Anybody can call a webhook, so only the bank's own answer counts.
+    let receipt = shop
+        .bank
+        .find_charge(id)
+        .await?
+        .ok_or("no charge was found")?;
+    // The row comes first, because no list shows this order once its mark is gone.
+    shop.set_paid(id).await?;
+    let done = async { Ok::<_, Error>(Resolution::Done(receipt)) };
+    let resolved = shop.locks.resolve(key!("order:<id>"), done).await??;
+    if matches!(resolved, Resolved::Done | Resolved::NotMarked) {
+        return Ok(());
+    }
+    Err("the order is locked, and its payment may still leave a mark".into())
+}
