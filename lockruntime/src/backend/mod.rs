@@ -298,10 +298,13 @@ pub trait Backend: fmt::Debug + Send + Sync + 'static {
     }
 
     /// Fails if the backend is known to have lost its data, so that a key without a mark proves
-    /// nothing. Each call with `on_mark = "refuse"` asks this after it has found no mark. By default
-    /// it passes, so a wrapper must forward it.
+    /// nothing. Each call with `on_mark = "refuse"` asks this after it has found no mark. With
+    /// [`Capabilities::marks`], you must implement it. If you can't notice a loss, return `Ok`.
     fn check_data_loss(&self) -> BoxFuture<Result<(), BackendError>> {
-        Box::pin(std::future::ready(Ok(())))
+        Box::pin(std::future::ready(require_no_marks(
+            self,
+            "check_data_loss",
+        )))
     }
 
     /// Creates or upgrades what the backend needs, such as tables, and returns how many steps that

@@ -207,6 +207,10 @@ impl Backend for Scripted {
         }
     }
 
+    fn check_data_loss(&self) -> BoxFuture<Result<(), BackendError>> {
+        self.inner.check_data_loss()
+    }
+
     fn result(&self, _: &str, _: bool) -> BoxFuture<Result<Option<Duration>, BackendError>> {
         Box::pin(ready(Ok(Some(DAY))))
     }

@@ -105,6 +105,8 @@ async fn a_wrapper_with_marks_is_told_which_method_it_must_forward() {
     ));
     let unconfirmed = wrapper.confirm_writes().await.unwrap_err();
     assert!(unconfirmed.to_string().contains("Backend::confirm_writes"));
+    let unchecked = wrapper.check_data_loss().await.unwrap_err();
+    assert!(unchecked.to_string().contains("Backend::check_data_loss"));
 
     let builder = lockruntime::LockManager::builder().backend(wrapper);
     let builder = builder

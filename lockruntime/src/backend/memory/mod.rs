@@ -166,6 +166,10 @@ impl Backend for MemoryBackend {
         Box::pin(std::future::ready(Ok(DurabilityProof::new(|_| true))))
     }
 
+    fn check_data_loss(&self) -> BoxFuture<Result<(), BackendError>> {
+        Box::pin(std::future::ready(Ok(())))
+    }
+
     fn confirm_writes(&self) -> BoxFuture<Result<(), BackendError>> {
         Box::pin(std::future::ready(Ok(())))
     }

@@ -6,9 +6,9 @@ use std::time::{Duration, SystemTime};
 
 use super::caller;
 use super::connection::show_warnings;
+use super::grants::server_id;
 use super::interrupted::newest_start;
 use super::pool::Pool;
-use super::standbys::look::server_id;
 use super::value::{Id, Row, Value};
 use crate::backend::export::Server;
 use crate::backend::{

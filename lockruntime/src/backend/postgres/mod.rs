@@ -57,6 +57,7 @@ mod caller;
 mod connect;
 mod connection;
 mod failure;
+mod grants;
 mod health;
 mod inspect;
 mod interrupted;
@@ -256,6 +257,11 @@ impl Backend for PostgresBackend {
     fn check_durability(&self, _: &str) -> BoxFuture<Result<DurabilityProof, BackendError>> {
         let proof = PostgresProof(Arc::downgrade(&self.0));
         Box::pin(std::future::ready(Ok(DurabilityProof(Arc::new(proof)))))
+    }
+
+    /// A database that has lost its data lacks the schema too, so every call fails.
+    fn check_data_loss(&self) -> BoxFuture<Result<(), BackendError>> {
+        Box::pin(std::future::ready(Ok(())))
     }
 
     fn confirm_writes(&self) -> BoxFuture<Result<(), BackendError>> {

@@ -99,7 +99,7 @@ async fn check_replication(pool: &Pool, standbys: &Standbys) -> Result<[Outcome;
             return Err(error);
         }
         Err(error) => [
-            Err(Finding::not_checked("replicas", &error.to_string())),
+            Err(Finding::not_checked("replicas", error.to_string())),
             if exempt.is_all() {
                 Ok(format!(
                     "calls with \"refuse\" wait for no standby, with {exempt}"

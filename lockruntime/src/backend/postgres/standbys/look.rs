@@ -7,20 +7,10 @@ use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
 
 use crate::backend::postgres::failure::ONLY_PRIMARY;
+use crate::backend::postgres::grants::{ServerId, server_id};
 use crate::backend::postgres::pool::Pool;
 use crate::backend::postgres::value::{Row, odd};
 use crate::error::{BackendError, BackendErrorKind};
-
-/// Tells servers apart, and a server from itself after a restart.
-pub(in crate::backend::postgres) type ServerId = i64;
-
-/// The SQL for a [`ServerId`].
-macro_rules! server_id {
-    () => {
-        "(date_part('epoch', pg_postmaster_start_time()) * 1000000)::bigint"
-    };
-}
-pub(in crate::backend::postgres) use server_id;
 
 /// One row for each receiver or unused slot, or one row without any.
 ///

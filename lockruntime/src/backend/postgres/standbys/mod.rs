@@ -11,7 +11,7 @@
 //!
 //! 1. **A call only uses looks that were sent after its grant**, so the first one's position in the
 //!    log is past the mark. Concurrent calls share those looks, and nothing else sends one.
-//! 2. **A look only counts if its server has granted the lock**, which [`Grants`] knows. Another
+//! 2. **A look only counts if its server has granted the lock**, which the pool's `Grants` know. Another
 //!    server, or a restarted one, may lack the mark.
 //! 3. **A commit only counts as synchronous if both the grant and the first look say so.** Clearing
 //!    `synchronous_standby_names` releases the commits that wait, and setting it makes no earlier
@@ -21,7 +21,6 @@
 //!
 //! A call can be dropped at any point. If it was sending a look, the next caller sends its own.
 
-mod grants;
 pub(super) mod look;
 pub(super) mod rule;
 
@@ -30,14 +29,14 @@ use std::sync::{Arc, Mutex, OnceLock, Weak};
 use std::time::Duration;
 
 use super::Parts;
+use super::grants::ServerId;
 use super::pool::Pool;
 use crate::backend::{BackendError, BackendErrorKind, BoxFuture, Notifier, Proof};
 use crate::health::Finding;
 use crate::os::clock::{self, Moment};
 use crate::os::mutex::lock;
 use crate::token::OwnerToken;
-pub(super) use grants::Grants;
-use look::{Look, Looker, ServerId};
+use look::{Look, Looker};
 pub(crate) use rule::NeverPromoted;
 use rule::Obstacle;
 
@@ -51,6 +50,8 @@ const REPORTED_WAIT: Duration = Duration::from_secs(2);
 /// A receiver logs in before it names its slot, so its position may be hidden for this long.
 const LOGIN_TIME: Duration = Duration::from_secs(2);
 
+type SharedLook = Result<Arc<Look>, BackendError>;
+
 pub(super) struct Standbys {
     pub(super) never_promoted: NeverPromoted,
     pub(super) looker: Looker,
@@ -59,7 +60,7 @@ pub(super) struct Standbys {
     /// How many looks have been sent.
     sent: AtomicU64,
     /// The latest look, with its number. The caller that sends the next one holds this mutex.
-    latest: tokio::sync::Mutex<Option<(u64, Result<Arc<Look>, BackendError>)>>,
+    latest: tokio::sync::Mutex<Option<(u64, SharedLook)>>,
     /// The server that had nobody to wait for, and until when that is trusted.
     lone_server: Mutex<Option<(ServerId, Moment)>>,
     /// The server process of a standby whose position is hidden, and when it was first seen.
@@ -171,7 +172,7 @@ impl Standbys {
     }
 
     /// Returns a look whose number is greater than `seen`, and sets `seen` to that number.
-    async fn share_look(&self, pool: &Pool, seen: &mut u64) -> Result<Arc<Look>, BackendError> {
+    async fn share_look(&self, pool: &Pool, seen: &mut u64) -> SharedLook {
         let mut latest = self.latest.lock().await;
         let (number, look) = match &*latest {
             Some(newer) if newer.0 > *seen => newer,
@@ -185,7 +186,7 @@ impl Standbys {
         look.as_ref().map(Arc::clone).map_err(BackendError::again)
     }
 
-    async fn send_look(&self, pool: &Pool) -> Result<Arc<Look>, BackendError> {
+    async fn send_look(&self, pool: &Pool) -> SharedLook {
         let until = clock::now() + TRUST_IN_LONE_SERVER;
         let look = self.looker.look(pool).await?;
         // No standby ever reaches this position, so any obstacle is somebody to wait for.

@@ -5,12 +5,22 @@
 
 use std::sync::Mutex;
 
-use super::look::ServerId;
 use crate::os::clock::{self, Moment};
 use crate::os::mutex::lock;
 
+/// Tells servers apart, and a server from itself after a restart.
+pub(super) type ServerId = i64;
+
+/// The SQL for a [`ServerId`].
+macro_rules! server_id {
+    () => {
+        "(date_part('epoch', pg_postmaster_start_time()) * 1000000)::bigint"
+    };
+}
+pub(super) use server_id;
+
 #[derive(Default)]
-pub(in crate::backend::postgres) struct Grants(Mutex<Latest>);
+pub(super) struct Grants(Mutex<Latest>);
 
 /// When the latest grant of each kind has arrived.
 #[derive(Default)]
@@ -22,7 +32,7 @@ struct Latest {
 
 impl Grants {
     /// Call this before the manager learns of the grant.
-    pub(in crate::backend::postgres) fn note(&self, server: ServerId, is_synchronous: bool) {
+    pub(super) fn note(&self, server: ServerId, is_synchronous: bool) {
         let mut latest = lock(&self.0);
         let now = clock::now();
         if let Some((earlier, arrived)) = latest.any.replace((server, now))
