@@ -115,7 +115,7 @@ fn report(locks: &LockManager, key: &str, replaced: &Replaced, screen: &mut Scre
     // A copy has the same bytes as any other result, so it can't be refused.
     writeln!(
         screen.notes(),
-        "if the function has `transaction`, this only changed the copy from copy_results: your \
+        "if the function has `transaction`, this only changed the backend's copy: your \
          database keeps the old value, and retries get that again once the copy is gone"
     )?;
     Ok(SUCCESS)

@@ -43,7 +43,7 @@ from the remaining TTL and this machine's clock. A result of `record` has none, 
 before 0.4 has recorded it, in which case it is the time of that command.
 
 With --database, this also lists the results and claims of `within` and `transaction`. A key that has
-a result in both places, as with copy_results, is listed and counted twice.
+a result in both places, as `transaction` can leave it, is listed and counted twice.
 
 PostgreSQL as a backend only keeps the names of the results that it has stored since migration 6, and
 of keys that were used recently. The others can't be listed, or assigned to an app and env, so they
