@@ -1,14 +1,15 @@
 //! A master that may be cut off together with this process, while the other side replaces it.
 
+use std::sync::atomic::{AtomicU32, Ordering::SeqCst};
 use std::time::Duration;
 
 use tests::fault::Proxy;
-use tests::timing;
 use tests::topology::{MASTER, Network, Topology};
 use tests::wire::{APP, ENVIRONMENT};
+use tests::{RedisServer, timing};
 
 use super::promotions::{KEY, await_listed, cut_link, start_cluster, start_sentinel};
-use super::{Bank, checked};
+use super::{BRIEFLY, Bank, checked};
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn one_replica_is_not_enough_once_most_sentinels_are_cut_off_with_the_other() {
@@ -97,4 +98,26 @@ async fn in_a_cluster_one_replica_is_not_enough_while_the_other_is_listed() {
     let locks = checked(&cluster.url_in(ENVIRONMENT)).build().unwrap();
     let error = Bank::default().assert_unconfirmed(&locks, &raw, KEY).await;
     assert!(error.contains("CLUSTER FORGET"), "{error}");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_error_says_that_the_sentinels_disagree() {
+    let mut sentinel = start_sentinel();
+    sentinel.sentinels[2].kill();
+    sentinel.server(2).kill();
+    let locks = checked(&sentinel.url_in(ENVIRONMENT)).build().unwrap();
+    let bank = Bank::default();
+    bank.pay(&locks, "early").await.unwrap();
+    let stranger = RedisServer::start();
+    let port = stranger.port().to_string();
+    let raw = sentinel.sentinels[1].raw();
+    raw.run::<()>(&["SENTINEL", "REMOVE", MASTER]);
+    raw.run::<()>(&["SENTINEL", "MONITOR", MASTER, "127.0.0.1", &port, "2"]);
+    let number = AtomicU32::new(0);
+    let is_explained = || async {
+        let key = format!("disagree:{}", number.fetch_add(1, SeqCst));
+        let paid = bank.pay_within(&locks, &key, BRIEFLY).await;
+        paid.is_err_and(|error| format!("{error:#}").contains("the sentinels disagree"))
+    };
+    timing::until_async("an error names the cause", is_explained).await;
 }
