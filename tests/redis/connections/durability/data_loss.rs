@@ -164,11 +164,13 @@ async fn a_plain_call_with_on_mark_needs_no_durability_and_writes_no_marker() {
 #[tokio::test(flavor = "multi_thread")]
 async fn no_retry_that_has_waited_for_the_server_pays_again() {
     let mut server = RedisServer::start_durable();
-    let earlier = manager(&server.url());
+    let link = Proxy::before(&server.address());
+    let earlier = manager(&server.url_at(&link.address()));
     for id in 0..30 {
         earlier.scope(pay(id)).await.unwrap();
     }
-    earlier.shutdown(timing::timeout()).await;
+    // A manager that reconnects stores its latest results again, and retries would replay those.
+    link.refuse();
     let locks = manager(&server.url());
     // This also opens the direct connection.
     for id in 100..110 {
