@@ -57,10 +57,10 @@ fn doctor_says_whom_payments_wait_for_and_who_will_pause_them() {
         "count: unreserved",
     ];
     assert_has(&judge(&service, ""), &waits);
-    // Its name is gone while it is away.
+    // A real standby may share that name, so only the slot exempts a receiver that has one.
     assert_has(
         &judge(&service, "reader"),
-        &["wait for no standby", "while reader_slot is away"],
+        &["wait for reader_slot", "while reader_slot is away"],
     );
     let exempt = judge(&service, "\"other, reader_slot\"");
     assert_has(
@@ -89,6 +89,14 @@ fn doctor_says_whom_payments_wait_for_and_who_will_pause_them() {
     assert_has(
         &administrator,
         &["good calls", "needs pg_read_all_stats too", "role postgres"],
+    );
+
+    primary.set("synchronous_standby_names", "slotless");
+    assert_has(&judge(&service, ""), &["good calls", "start at once"]);
+    primary.set("synchronous_standby_names", "*");
+    assert_has(
+        &judge(&service, ""),
+        &["warning calls", "fail during each backup"],
     );
 }
 

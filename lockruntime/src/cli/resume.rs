@@ -27,7 +27,8 @@ pub(super) async fn resume(locks: &LockManager, screen: &mut Screen<'_>) -> Outc
         writeln!(
             screen.out,
             "resumed: calls with \"refuse\" go on for {place}, and a retry whose result is still \
-             missing pays again"
+             missing pays again. Calls with `on_mark` go on too, so they can cancel an order \
+             whose mark is lost"
         )?;
     } else {
         writeln!(

@@ -174,7 +174,7 @@ impl LockManagerBuilder {
     /// calls with `on_interrupted = "refuse"` don't [wait for them](crate::guide::postgres#standbys).
     /// The environment variable `LOCK_NEVER_PROMOTED` adds more, separated by commas.
     ///
-    /// Give the name of a standby's replication slot, or its `application_name` if it has no slot.
+    /// Give the name of a standby's replication slot. Its `application_name` only counts without one.
     /// `"*"` stands for all standbys. **If you promote a standby that you have named, a retry can
     /// pay again**, so don't give a name that another standby shares, such as `walreceiver`.
     ///

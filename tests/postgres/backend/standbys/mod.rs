@@ -183,7 +183,6 @@ async fn a_pause_only_affects_new_payments_and_is_logged_once_also_behind_a_pool
         .unwrap();
     for exempt in [
         builder(&url).check_durability(false),
-        builder(&url).never_promoted(["ha"]),
         builder(&url).never_promoted(["other", "ha_slot"]),
         builder(&url).never_promoted(["*"]),
     ] {
@@ -217,7 +216,7 @@ async fn an_unused_slot_pauses_payments_unless_another_standby_is_connected_or_i
     let _other = site.primary.standby("other", true, site.primary.port());
     bank.assert_pays(&locks).await;
     let locks = impatient(&site.url())
-        .never_promoted(["other"])
+        .never_promoted(["other_slot"])
         .build()
         .unwrap();
     bank.assert_paused(&locks).await;

@@ -25,7 +25,7 @@ fn judge(setting: &str, receivers: &[&str], replicas: &[&str]) -> Verdict {
         |name: &&str| (listed.iter()).any(|it| it == "*" || it.eq_ignore_ascii_case(name));
     let candidates = receivers.iter().copied().filter(is_listed).count();
     if replicas.is_empty() {
-        Ok("none".to_owned())
+        Ok("none that a failover can promote".to_owned())
     } else if listed.is_empty() {
         problem(
             "replication is asynchronous, so after a failover two calls can hold the same lock, \
@@ -38,7 +38,7 @@ fn judge(setting: &str, receivers: &[&str], replicas: &[&str]) -> Verdict {
         problem(format!(
             "commits don't wait for all replicas ({}), because synchronous_standby_names is \
              {setting}; if a lagging replica is promoted, two calls can hold the same lock, and \
-             results can be lost; configure failover to promote only a replica that \
+             results and marks can be lost; configure failover to promote only a replica that \
              has confirmed the last commit",
             replicas.join(", ")
         ))

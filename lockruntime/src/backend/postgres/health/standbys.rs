@@ -51,12 +51,10 @@ pub(super) fn check(look: &Look, exempt: &NeverPromoted, target: u64) -> Verdict
             "calls with \"refuse\" wait for {awaited}, and pause while a standby lags or hangs"
         ),
     }];
-    // A receiver that only its `application_name` exempts leaves a slot that still counts.
-    let leaves_slot =
-        |it: &Receiver| it.is_physical && it.keeps_slot && !exempt.exempts(it.label());
-    if !is_synchronous && let Some(slots) = list(look, |it| is_connected(it) && leaves_slot(it)) {
+    let leaves_slot = |it: &Receiver| is_connected(it) && exempt.counts_slot_of(it);
+    if !is_synchronous && let Some(slots) = list(look, leaves_slot) {
         sentences.push(format!(
-            "They also pause {} while {slots} is away and no other standby is connected. So add \
+            "They also pause while {slots} is away and no other standby is connected, {}. So add \
              the slot of each read replica or backup that no failover promotes to \
              LOCK_NEVER_PROMOTED",
             rule::describe_absence(look)
@@ -68,17 +66,35 @@ pub(super) fn check(look: &Look, exempt: &NeverPromoted, target: u64) -> Verdict
              synchronous: {slots}"
         ));
     }
-    if let Some(slots) = list(look, |it| !is_connected(it) && !exempt.counts(it)) {
+    let is_idle = |it: &Receiver| !is_connected(it) && !exempt.counts(it);
+    let has_expired = |it: &Receiver| it.flushed.is_some() && !exempt.exempts(it);
+    if let Some(slots) = list(look, |it| is_idle(it) && has_expired(it)) {
+        sentences.push(format!(
+            "Unused slots that count again for five minutes after each restart: {slots}"
+        ));
+    }
+    if let Some(slots) = list(look, |it| is_idle(it) && !has_expired(it)) {
         sentences.push(format!("Unused slots that don't count: {slots}"));
     }
     if let Some(others) = list(look, |it| is_connected(it) && !exempt.counts(it)) {
         sentences.push(format!("Receivers that don't count: {others}"));
     }
-    let needs_details = |it: &Receiver| {
-        let is_exempt = it.name.as_deref().is_some_and(|name| exempt.exempts(name));
-        it.shows_details && it.is_physical && it.slot.is_none() && !is_exempt
+    // With `*`, any backup can confirm a commit, and calls then need each standby's position.
+    let (_, listed) = rule::parse_synchronous_names(&look.synchronous_names);
+    let needs_positions = !is_synchronous || listed.iter().any(|name| name == "*");
+    let is_slotless = |it: &Receiver| {
+        needs_positions && it.is_physical && it.slot.is_none() && !exempt.exempts(it)
     };
-    if !is_synchronous && let Some(slotless) = list(look, needs_details) {
+    let hidden = list(look, |it| {
+        is_slotless(it) && !it.shows_details && !it.only_copies
+    });
+    if is_synchronous && let Some(hidden) = &hidden {
+        sentences.push(format!(
+            "But they will fail during each backup, because synchronous_standby_names has `*`, and \
+             there is no slot for {hidden}. List your standbys there, or grant pg_read_all_stats"
+        ));
+    }
+    if let Some(slotless) = list(look, |it| is_slotless(it) && it.shows_details) {
         sentences.push(format!(
             "Your service's role needs pg_read_all_stats too, because there is no slot for \
              {slotless}"
@@ -89,7 +105,7 @@ pub(super) fn check(look: &Look, exempt: &NeverPromoted, target: u64) -> Verdict
         look.role
     ));
     let text = sentences.join(". ");
-    if obstacle.is_some() {
+    if obstacle.is_some() || hidden.is_some() {
         problem(text)
     } else {
         Ok(text)

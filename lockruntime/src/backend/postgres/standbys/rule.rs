@@ -44,18 +44,29 @@ impl NeverPromoted {
         self.0.iter().any(|name| name == "*")
     }
 
-    /// Rule 1, for an `application_name` or a slot.
-    pub(in crate::backend::postgres) fn exempts(&self, name: &str) -> bool {
-        BACKUPS.iter().any(|backup| name.starts_with(backup)) || is_listed(&self.0, name)
+    /// Rule 1, by the names alone. A receiver with a slot is only exempt by that slot, because its
+    /// `application_name` is often one that a real standby shares.
+    pub(in crate::backend::postgres) fn exempts(&self, receiver: &Receiver) -> bool {
+        let mut names = receiver.name.iter().chain(&receiver.slot);
+        let is_backup = |name: &String| BACKUPS.iter().any(|backup| name.starts_with(backup));
+        names.any(is_backup) || is_listed(&self.0, receiver.label())
+    }
+
+    /// Whether the slot of this receiver would count while it is away.
+    pub(in crate::backend::postgres) fn counts_slot_of(&self, receiver: &Receiver) -> bool {
+        let slot = Receiver {
+            slot: receiver.slot.clone(),
+            keeps_slot: true,
+            ..Receiver::default()
+        };
+        receiver.is_physical && receiver.keeps_slot && !self.exempts(&slot)
     }
 
     /// Whether a failover may promote this receiver, or the owner of this unused slot.
     pub(in crate::backend::postgres) fn counts(&self, receiver: &Receiver) -> bool {
-        let mut names = receiver.name.iter().chain(&receiver.slot);
-        let is_exempt = self.is_all() || names.any(|name| self.exempts(name));
         let is_present = receiver.process.is_some()
             || receiver.flushed.is_some() && receiver.unused_for < Some(LONGEST_ABSENCE);
-        receiver.is_physical && !receiver.only_copies && !is_exempt && is_present
+        receiver.is_physical && !receiver.only_copies && !self.exempts(receiver) && is_present
     }
 }
 
@@ -131,7 +142,15 @@ impl Obstacle<'_> {
     pub(in crate::backend::postgres) fn describe(self, look: &Look) -> String {
         let (Self::Hidden(standby) | Self::Behind(standby) | Self::Away(standby)) = self;
         let label = standby.label();
+        let is_unused = |it: &Receiver| it.process.is_none();
         let problem = match self {
+            Self::Hidden(_) if look.receivers.iter().any(is_unused) => format!(
+                "the standby {label} isn't using a replication slot, so the role {} can't see \
+                 whether it has the latest writes. If one of the unused slots is its own, it can't \
+                 follow this primary, so read its log, and rewind or stop it. In either case, \
+                 granting that role pg_read_all_stats helps",
+                look.role
+            ),
             Self::Hidden(_) => format!(
                 "the standby {label} has no replication slot, so the role {} can't see whether it \
                  has the latest writes. Give it a slot, grant that role pg_read_all_stats, or list \
@@ -144,14 +163,15 @@ impl Obstacle<'_> {
             ),
             Self::Away(_) => format!(
                 "the standby of the replication slot {label} is away, so a failover could lose the \
-                 latest writes. That counts {}. Start the standby, or if it is gone for good, run \
+                 latest writes. That counts {}. Start or repair the standby, or if it is gone for good, run \
                  SELECT pg_drop_replication_slot('{label}')",
                 describe_absence(look)
             ),
         };
         // Standbys often share a default name, which would then exempt all of them.
         let namesakes = look.receivers.iter().filter(|it| it.name == standby.name);
-        let exemption = if standby.keeps_slot || namesakes.count() == 1 {
+        let has_own_name = namesakes.count() == 1 && label != "walreceiver";
+        let exemption = if standby.keeps_slot || has_own_name {
             format!("add {label}")
         } else {
             "give it an application_name of its own, and add that".to_owned()
@@ -163,7 +183,7 @@ impl Obstacle<'_> {
 /// For how long an unused slot pauses payments on this server.
 pub(in crate::backend::postgres) fn describe_absence(look: &Look) -> &'static str {
     if look.dates_slots {
-        "for five minutes"
+        "for five minutes from its last attempt to connect, or from this server's start"
     } else {
         "until the standby returns or its slot is dropped"
     }
@@ -237,7 +257,9 @@ mod tests {
             (&[][..], "", ""),
             (&["a", "b"], "", ""),
             (&["a", "b behind"], "", "behind b_slot"),
-            (&["a", "b behind"], "b", ""),
+            (&["a", "b behind"], "b", "behind b_slot"),
+            (&["a behind", "a slotless"], "a", "behind a_slot"),
+            (&["a", "b slotless"], "b", ""),
             (&["a", "b behind"], " 'B_SLOT' ,", ""),
             (&["a behind", "b slotless", "c away"], "*", ""),
             (&["a unreserved"], "", "behind a_slot"),
@@ -245,7 +267,7 @@ mod tests {
             (&["a slotless stats"], "", ""),
             (&["a slotless stats behind"], "", "behind a"),
             (&["a", "b away"], "", ""),
-            (&["a", "b away"], "a", "away b_slot"),
+            (&["a", "b away"], "a_slot", "away b_slot"),
             (&["a away"], "a", "away a_slot"),
             (&["a away recently"], "", "away a_slot"),
             (&["a away long"], "", ""),
@@ -274,7 +296,7 @@ mod tests {
             ("*", &["a", "cdc logical"], "", false),
             ("ANY 1 (*)", &["a", "pg_receivewal"], "", false),
             ("ANY 1 (a, b)", &["a", "b"], "", true),
-            ("ANY 1 (a, b)", &["a", "b"], "b", false),
+            ("ANY 1 (a, b)", &["a", "b"], "b_slot", false),
         ] {
             let found = is_synchronous(&look(setting, receivers), &exempt(names));
             assert_eq!(found, expected, "{setting}: {receivers:?} without {names}");
@@ -283,13 +305,12 @@ mod tests {
 
     #[test]
     fn the_advice_never_exempts_a_name_that_standbys_share() {
-        let look = look("", &["walreceiver", "walreceiver slotless"]);
-        let obstacle = find_obstacle(&look, &exempt(""), TARGET).unwrap();
-        assert!(
-            obstacle
-                .describe(&look)
-                .contains("application_name of its own")
-        );
+        for receivers in [&["main", "main slotless"][..], &["walreceiver slotless"]] {
+            let look = look("", receivers);
+            let obstacle = find_obstacle(&look, &exempt(""), TARGET).unwrap();
+            let advice = obstacle.describe(&look);
+            assert!(advice.contains("application_name of its own"), "{advice}");
+        }
     }
 
     #[test]

@@ -442,7 +442,11 @@ impl Sentinels {
         });
         // a sentinel that has just started knows no others, but its quorum shows that there are some
         let quorum = usize::try_from(number("quorum")).unwrap_or(usize::MAX);
-        let group = (others.as_ref()).map_or(usize::MAX, |others| quorum.max(others.len() + 1));
+        // A user who may not list the others still sees their number.
+        let counted = field(fields, "num-other-sentinels").and_then(reply::number);
+        let counted = counted.and_then(|count| usize::try_from(count).ok());
+        let peers = others.as_ref().map(Vec::len).or(counted);
+        let group = peers.map_or(usize::MAX, |peers| quorum.max(peers + 1));
         let text = |name| field(fields, name).and_then(reply::text);
         let view = View {
             replicas: Replica::read_all(replicas, number("num-slaves")),

@@ -9,6 +9,9 @@
 //!
 //! The caller that gets the `turn` lock sends the batch for all. If that caller is dropped, the others see their channel close and
 //! send their commands again. This is safe because the commands may run twice.
+//!
+//! Payments don't use this type. Its callers bring their own deadlines and a fixed count, while
+//! `confirmations.rs` decides its count after each wait, in a task of its own.
 
 use std::sync::Mutex;
 use std::time::Duration;
