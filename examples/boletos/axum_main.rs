@@ -19,6 +19,7 @@ use lockruntime::web::{RunToEnd, shutdown_signal};
 async fn main() -> Result<(), bank::BankError> {
     tracing_subscriber::fmt().init();
     let locks = LockManager::from_env()?;
+    locks.migrate().await?;
     let bank = bank::Bank::new(std::env::var("BANK_URL")?, Duration::from_secs(5))?;
     let address = std::env::var("ADDRESS").unwrap_or("127.0.0.1:3000".into());
 

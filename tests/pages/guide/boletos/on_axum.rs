@@ -13,6 +13,7 @@ pub(crate) async fn main() -> Result<(), bank::BankError> {
     tracing_subscriber::fmt().init();
     // On the page: let locks = LockManager::from_env()?;
     let locks = LockManager::builder().from_env().lease(LEASE).build()?;
+    locks.migrate().await?;
     let bank = bank::Bank::new(
         std::env::var("BANK_URL")?,
         // On the page: Duration::from_secs(5)
