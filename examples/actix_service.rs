@@ -1,4 +1,4 @@
-//! A locked actix-web handler with the service's own error type, from "Add it to your service".
+//! A locked actix-web handler with the service's own error type, from "Lock a function".
 //!
 //! To run it in an empty project, copy it to `src/main.rs`. `URL` is this repository's address.
 //!

@@ -5,7 +5,7 @@
 //! ```
 //!
 //! That needs no server, and ends by itself. To send your own requests, start Redis and the
-//! bank, and then the service in either framework:
+//! bank, and then the service in either framework. For PostgreSQL, add the feature `postgres`:
 //!
 //! ```text
 //! redis-server --appendonly yes --appendfsync always

@@ -1,80 +1,76 @@
 //! The manual.
 //!
-//! # Before your first deploy
+//! # Start here
 //!
-//! For a plain lock, read:
+//! Read these six pages in order. The first three are all that a mutex needs, and the others add
+//! payments.
 //!
-//! 1. [`service`], which puts the lock on a handler.
-//! 2. [`choosing`], which sets its key and its limits.
-//! 3. "Setting up" on the page of your backend: [Redis](self::redis#setting-up) or
-//!    [PostgreSQL](self::postgres#setting-up).
+//! 1. [Lock a function](self::service) puts a lock on a handler.
+//! 2. [Choose and set up a backend](self::choosing) shares that lock between your instances.
+//! 3. [Disconnects and deploys](self::cancellation) keeps a handler from being stopped halfway.
+//! 4. [Pay once](self::payments) builds a payment that survives retries and timeouts.
+//! 5. [Retries and unknown outcomes](self::once) settles a timeout, and cancels an order safely.
+//! 6. [Exactly once in a transaction](self::within) commits a result together with your rows.
 //!
-//! For payments, also read:
+//! Only open the other pages when you need them.
 //!
-//! 4. [`payments`], or [In a transaction](self::within) if a payment only writes to your own PostgreSQL.
-//! 5. [`once`], which says what a retry gets after a timeout or a crash.
-//! 6. [A payment with an unknown outcome](self::operating#a-payment-with-an-unknown-outcome), which
-//!    your operators need.
+//! # Tasks
 //!
-//! **All other pages are reference**, so only open one when you need it. Try the common
-//! [`questions`] first.
-//!
-//! # Locking
-//!
-//! - [Recipes](self::recipes): single flight, a cache, a token refresh, a migration, an API limit
-//! - [Other frameworks](self::frameworks): tonic, Rocket, GraphQL and more
-//! - [Guards and fencing tokens](self::guards): locking without the attribute, and rejecting late writes
-//! - [Shared locks](self::patterns): semaphores, readers and writers
-//! - [Cancellation and shutdown](self::cancellation): disconnects, SIGTERM and deploys
-//! - [Testing](crate::testing): without a server
-//!
-//! # Paying once
-//!
-//! - [How not to pay twice](self::payments): start here
-//! - [`once` and unknown outcomes](self::once): stored results, timeouts and crashes
-//! - [Results that last](self::lasting_results): changing your code, and reading, repairing, deleting and erasing
-//! - [Banks that answer later](self::pending): a row for each payment, refunds and withdrawals
+//! - [Recipes](self::recipes): a cache, a token refresh, a migration, a semaphore, readers and
+//!   writers, a transfer, a script
+//! - [Jobs, leaders and consumers](self::background): scheduled work, elections, brokers and task
+//!   queues
+//! - [Other frameworks and hosts](self::frameworks): tonic, Rocket, GraphQL, WebSockets, AWS
+//!   Lambda, your own library
+//! - [Banks that answer later](self::pending): "pending" answers, refunds and balances
 //! - [Retried HTTP requests](self::idempotency): the `Idempotency-Key` header
-//! - [In a transaction](self::within): `within` and `transaction` in PostgreSQL
-//! - [Transfers](self::transfers): locking two accounts
-//!
-//! # Background work
-//!
-//! - [Jobs and leaders](self::background): once in each period, or on one elected instance
-//! - [Consumers](self::consumers): brokers, task queues and webhooks
-//!
-//! # Options, errors and guarantees
-//!
-//! - [The attribute](crate::distributed_lock): every argument
-//! - [Errors](self::errors): causes, statuses and fixes
-//! - [Settings and time limits](self::settings): URLs, Cargo features and every default duration
-//! - [Guarantees](self::guarantees): what you can rely on, also when something fails
-//! - [Transactions in detail](self::edge_cases): edge cases and failures
-//! - [Alternatives](self::comparison): comparing and migrating
-//! - [Reviewing this dependency](self::review): its size, its effects on your servers, and its tests
-//!
-//! # Backends
-//!
-//! - [Redis or Valkey](self::redis): one server, also a managed one
-//! - [Sentinel and Cluster](self::failover): with failover
-//! - [Quorum](self::quorum): Redlock on independent servers
-//! - [PostgreSQL and its schema](self::postgres): locks without Redis, migrations and permissions
+//! - [Results that last](self::lasting_results): reading, repairing, deleting and erasing stored
+//!   results
+//! - [Changing a running service](self::key_changes): a new key, fingerprint or backend
 //!
 //! # Operations
 //!
-//! - [Runbook](self::operating): what to do about an alert or a log line
+//! - [Runbook](self::operating): `lockctl`, and what to do about an alert or a log line
 //! - [Recovery](self::recovery): moving or restoring a backend, and bringing results back
 //! - [Metrics, alerts and events](self::monitoring): what your service reports
-//! - [`lockctl` and the dashboard](self::lockctl): inspecting and releasing locks
-//! - [Changing a running service](self::key_changes): new keys or backends
-//! - [Where it runs](self::hosts): Lambda, snapshots, plugins, Python and Windows
+//! - The backends: [PostgreSQL](self::postgres), [Redis or Valkey](self::redis), [Sentinel and
+//!   Cluster](self::failover), and [a quorum](self::quorum)
+//!
+//! # Reference
+//!
+//! - [Guarantees](self::guarantees): what you can rely on, also when something fails
+//! - [Errors](self::errors): causes, statuses and fixes
+//! - [Settings and time limits](self::settings): URLs, Cargo features and every default duration
+//! - [Alternatives](self::comparison): when you need no lock, and how to switch from another one
+//! - The API's documentation has the details of each item, above all [the
+//!   attribute](crate::distributed_lock), [`within`](crate::within),
+//!   [`transaction`](crate::transaction) and [testing](crate::testing)
+//!
+//! # Terms
+//!
+//! | Term | Meaning |
+//! |---|---|
+//! | Key | The name of a lock, such as `boleto:42` |
+//! | Backend | Where the locks are kept: Redis, PostgreSQL or memory |
+//! | Manager | Your process's client for the backend, a `LockManager` |
+//! | Lease | How long a lock lasts unless it is renewed |
+//! | Watchdog | The manager's thread, which renews leases |
+//! | Guard | A value that holds a lock until you drop it |
+//! | Fencing token | A number that grows with each holder, so that your database can reject an older one |
+//! | Budget | The longest time that a shutdown may take |
+//! | Replay | The stored result that `once` gives to a retry |
+//! | Fingerprint | A hash of the data that a retry must not change, such as an amount |
+//! | Effect | A step, such as a charge, after which an error leaves a mark |
+//! | Mark | The record of an attempt whose outcome is unknown |
+//! | Claim | The record in a transaction that a function has started, which its result replaces |
 //!
 //! # For contributors
 //!
 //! These documents aren't part of this crate. You find them in the folder `.github` of our
 //! repository:
 //!
-//! - `AUDIT.md`: the functions and tests behind each promise
+//! - `AUDIT.md`: what the library does to your servers, how it is tested, and the code behind each
+//!   promise
 //! - `PROTOCOL.md`: what the library stores in Redis
 //! - `CONNECTIONS.md`: how the manager tells a slow server from a dead connection
 //! - `RARE_CASES.md`: the remaining exceptions to the guarantees
@@ -106,40 +102,30 @@ macro_rules! pages {
 
 pages! {
     service: "guide/service",
-    recipes: "guide/recipes",
-    frameworks: "guide/frameworks",
-    payments: "guide/payments" if "axum",
-    pending: "guide/pending",
-    within: "guide/within" if "axum" && "sqlx-0_9",
-    idempotency: "guide/idempotency" if "axum" && "sqlx-0_9",
-    transfers: "guide/transfers",
-    background: "guide/background",
-    consumers: "guide/consumers",
-    guards: "guide/guards" if "sqlx-0_9",
-    patterns: "patterns",
-
-    questions: "questions",
     choosing: "guide/choosing",
-    settings: "settings",
-    once: "guide/once",
-    lasting_results: "guide/lasting_results",
     cancellation: "guide/cancellation" if "axum",
-    guarantees: "guarantees",
-    comparison: "comparison",
+    payments: "guide/payments" if "axum",
+    once: "guide/once",
+    within: "guide/within" if "axum" && "sqlx-0_9",
 
-    redis: "backends/redis" if "redis",
-    failover: "backends/failover",
-    quorum: "backends/quorum",
-    postgres: "backends/postgres",
+    recipes: "guide/recipes",
+    background: "guide/background",
+    frameworks: "guide/frameworks",
+    pending: "guide/pending",
+    idempotency: "guide/idempotency" if "axum" && "sqlx-0_9",
+    lasting_results: "guide/lasting_results",
+    key_changes: "guide/key_changes",
 
     operating: "operating",
     recovery: "recovery",
     monitoring: "monitoring",
-    lockctl: "lockctl",
-    hosts: "hosts",
-    key_changes: "guide/key_changes",
-    errors: "errors",
+    postgres: "backends/postgres",
+    redis: "backends/redis" if "redis",
+    failover: "backends/failover",
+    quorum: "backends/quorum",
 
-    edge_cases: "edge_cases",
-    review: "review",
+    guarantees: "guarantees",
+    errors: "errors",
+    settings: "settings",
+    comparison: "comparison",
 }

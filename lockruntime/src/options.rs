@@ -153,7 +153,7 @@ pub enum OnLost {
     /// Another caller may have the lock by then, so have your database compare fencing tokens. Use
     /// this if unfinished work is worse than duplicate work. The function can check
     /// [`HeldLock::is_held`](crate::HeldLock::is_held). `max_hold` and a shutdown of the manager
-    /// still cancel the function.
+    /// still cancel the function. You can't combine this with `once` or `transaction`.
     Continue,
 }
 

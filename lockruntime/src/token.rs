@@ -139,9 +139,9 @@ impl fmt::Debug for OwnerToken {
 /// It keeps increasing even after the server has lost its data, but it relies on the server's
 /// clock: see *Fencing* in the [guarantees](crate::guide::guarantees).
 ///
-/// Store the token next to the data that the lock protects, and reject writes with a token that is
-/// smaller than the stored token. Then a holder that lost its lock can't overwrite the data of a
-/// later holder. The [guide](crate::guide::guards#fencing-tokens) shows how.
+/// A holder can [lose its lock while it still
+/// writes](crate::guide::guarantees#what-is-not-guaranteed). If your database checks the token,
+/// that holder can't overwrite the data of a later one.
 ///
 /// ```
 /// # async fn example() -> Result<(), lockruntime::LockError> {
@@ -155,6 +155,46 @@ impl fmt::Debug for OwnerToken {
 ///
 /// The token converts to `u64` and `i64` for a database column, to a number in JSON (feature
 /// `serde`), and to a `HeaderValue` (features `axum` and `actix`).
+///
+/// A bank or a mail server can't compare tokens, so send those an idempotency key instead. Never
+/// use the token as that key, because it changes with each attempt.
+///
+/// # Rejecting late writes
+///
+/// With PostgreSQL, add [`transaction`](crate::transaction#without-once), and the library checks
+/// the tokens for you. With another database or client, store the token in each row. `guard = lock`
+/// in the attribute gives you `lock.fencing_token().as_i64()`.
+///
+/// ```sql
+/// CREATE TABLE account (id BIGINT PRIMARY KEY, balance BIGINT NOT NULL, token BIGINT NOT NULL DEFAULT 0);
+/// ```
+///
+/// **Write your token when you read.** From then on, the row refuses all earlier holders. `$1` is
+/// the id, and `$2` the token:
+///
+/// ```sql
+/// UPDATE account SET token = $2 WHERE id = $1 AND token <= $2 RETURNING balance;
+/// ```
+///
+/// Then write only if the token is still yours:
+///
+/// ```sql
+/// UPDATE account SET balance = $3 WHERE id = $1 AND token = $2;
+/// ```
+///
+/// - If a statement finds no row, a later holder has been there, or the row doesn't exist. Return
+///   an error, and don't retry under this lock.
+/// - **Write all rows in one transaction**, and roll it back if one of them refuses. Otherwise a
+///   transfer can lose its lock between its two writes.
+/// - A plain `SELECT` isn't enough for the read. Suppose that A reads and loses its lock, and B
+///   reads. The row doesn't know B's token yet, so it accepts A's write. Then it accepts B's write
+///   too, which is based on the old balance.
+/// - A write that depends on no read needs only one statement:
+///   `UPDATE boleto SET paid_by = $3, token = $2 WHERE id = $1 AND token <= $2`.
+/// - Each key has its own tokens, so a row that is written under several keys needs a column for
+///   each.
+///
+/// The examples `transfer` and `fencing` in our repository show both kinds of write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[cfg_attr(
     feature = "serde",

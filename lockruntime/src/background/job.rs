@@ -331,7 +331,7 @@ impl JobRun {
         self.period
     }
 
-    /// The [fencing token](crate::guide::guards#fencing-tokens) of the job's key, which grows with every run.
+    /// The [fencing token](crate::FencingToken) of the job's key, which grows with every run.
     #[must_use]
     pub fn fencing_token(&self) -> FencingToken {
         self.fencing_token

@@ -75,7 +75,7 @@ impl Leadership {
         self.fencing_token().is_some()
     }
 
-    /// The [fencing token](crate::guide::guards#fencing-tokens) of the current term, or `None` if this instance
+    /// The [fencing token](crate::FencingToken) of the current term, or `None` if this instance
     /// isn't the leader.
     #[must_use]
     pub fn fencing_token(&self) -> Option<FencingToken> {

@@ -20,7 +20,7 @@ pub struct LeaderTerm {
 }
 
 impl LeaderTerm {
-    /// The [fencing token](crate::guide::guards#fencing-tokens) of the leader's key, which grows with every term.
+    /// The [fencing token](crate::FencingToken) of the leader's key, which grows with every term.
     #[must_use]
     pub fn fencing_token(&self) -> FencingToken {
         self.lock.fencing_token()

@@ -357,7 +357,7 @@ pub enum LockError {
     /// `on_mark = "refuse"`, so its function didn't run.
     ///
     /// Check what that attempt did, and record the answer with `lockctl resolve` or
-    /// [`resolve`](crate::LockManager::resolve). See [`guide::once`](crate::guide::once#unknown-outcomes).
+    /// [`resolve`](crate::LockManager::resolve). See [`guide::once`](crate::guide::once#after-an-interrupted-attempt).
     #[error(
         "lock {key:?}: the function didn't run, because an earlier attempt was interrupted and \
          may have done its work. Check what that attempt did, and record the answer with lockctl \

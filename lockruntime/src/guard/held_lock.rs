@@ -278,8 +278,10 @@ impl HeldLock {
     /// Releases the lock early, and waits up to the manager's `release_timeout` for the backend's
     /// reply.
     ///
-    /// The function keeps running without the lock, but nested calls that share the lock are
-    /// cancelled. This method does nothing:
+    /// The function keeps running without the lock and its `max_hold`, but nested calls that share
+    /// the lock are cancelled. With `transaction`, the function is stopped with
+    /// [`LockError::Lost`], and its writes are rolled back. `min_hold` still keeps the key locked
+    /// for its time. This method does nothing:
     ///
     /// * If you have already called it.
     /// * In a nested call that shares its caller's lock, because the caller releases it.

@@ -29,6 +29,9 @@ use crate::watchdog::Watchdog;
 /// which do cancel it. A guard that is leaked, by `mem::forget` or a reference cycle, holds its
 /// lock until the process exits.
 ///
+/// A guard isn't reentrant, so **a locked call for the guard's own key deadlocks**, unless it has a
+/// `wait`.
+///
 /// ```
 /// use lockruntime::{LockError, LockManager};
 ///

@@ -217,11 +217,31 @@ impl LockManagerBuilder {
     /// Sets whether [the process's exit](crate::guide::guarantees#when-the-process-exits) waits
     /// for this manager's releases. Defaults to `true`.
     ///
-    /// Set `false` in [a plugin, a Python extension, a sandbox or a program that
-    /// forks](crate::guide::hosts#plugins-sandboxes-and-forks). The manager then registers no exit
+    /// That wait runs in an exit handler of the C library, which can hang or crash a process that
+    /// you don't fully control. So set `false` on every manager in a plugin, a Python extension, a
+    /// seccomp sandbox, or a program whose threads fork. The manager then registers no exit
     /// handler, so await your releases or a shutdown: a lock that you drop just before the exit can
     /// stay locked for its lease. This manager's running calls and lost locks still keep the exit
     /// from waiting for other managers.
+    ///
+    /// # Plugins and forks
+    ///
+    /// - The blocking methods also work in your own exit handler, but build the manager before the
+    ///   exit.
+    /// - Release before `exec`, `_exit` and `daemon`, because they always skip the exit's wait, as
+    ///   does a worker of Python's `multiprocessing`. A guard that you have only dropped can keep
+    ///   its key for the lease, so a daemon would lock itself out.
+    /// - Never unload a library that has built a manager, because the manager's thread would run on
+    ///   without its code, and crash the process. On Linux, link the library with
+    ///   `-Wl,-z,nodelete`.
+    ///
+    /// # Python extensions
+    ///
+    /// - Release the GIL around every blocking call, or it can hang when a holder needs the GIL.
+    /// - **Never call Python from `on_event` or your logger.** They can run on the thread that
+    ///   renews leases, so you lose your locks while it waits for the GIL. Send each event through
+    ///   a channel to another thread. Call `blocking_shutdown` in Python's `atexit`, and then empty
+    ///   that channel, so that the last releases are reported while the interpreter still runs.
     pub fn wait_at_exit(mut self, waits: bool) -> Self {
         self.wait_at_exit = Some(waits);
         self

@@ -25,6 +25,9 @@ impl LockManager {
     ///
     /// Pass the key that you would pass to [`lock`](Self::lock), or one from [`list`](Self::list).
     ///
+    /// It lists up to 1,000 waiters. To show a user their position in the queue, take the length of
+    /// `waiting` before their call, because you get no updates while it waits.
+    ///
     /// # Cancel safety
     ///
     /// This method is cancel safe.
@@ -144,7 +147,8 @@ impl LockManager {
     /// its TTL, as does a result that you record, and then a retry runs the function again.**
     ///
     /// `pattern`, permissions and [`gaps`](InterruptedList::gaps) work as in [`list`](Self::list).
-    /// On PostgreSQL, a mark is also a gap if the row with its key's name has been deleted.
+    /// On Redis, this scans all keys, so it takes longer on a large server. On PostgreSQL, a mark
+    /// is also a gap if the row with its key's name has been deleted.
     /// The claims of `within` and `transaction` are in your database, and aren't listed.
     ///
     /// # Cancel safety

@@ -280,7 +280,12 @@ impl<'a, Choice> LockRequest<'a, Choice> {
     ///
     /// A call takes exactly one permit, and nested calls share it. Jobs that take two guards each
     /// can deadlock, unless they
-    /// [collect them under a plain lock](crate::guide::patterns#take-several-permits-for-one-job).
+    /// [collect them under a plain lock](crate::guide::recipes#take-several-permits-for-one-job).
+    ///
+    /// Each holder has its own lease, `min_hold`, `max_hold` and fencing token, and if it dies,
+    /// only its own permit waits for a lease. Several tokens are valid at once, so don't let your
+    /// database reject the older ones. A cancelled call frees its permit even if a request that it
+    /// has sent [is still running](crate::guide::recipes#limit-concurrent-calls-to-an-api).
     ///
     /// # Examples
     ///
@@ -305,10 +310,17 @@ impl<'a, Choice> LockRequest<'a, Choice> {
     /// Shares the lock with other readers. If the holders use [`permits`](Self::permits), the call
     /// returns [`LockError::PermitsDiffer`]. On a quorum, it returns [`LockError::Unsupported`].
     ///
-    /// A reader waits behind a queued writer, and a guard isn't reentrant. So **reading again while
-    /// you hold a read guard deadlocks** if a writer has queued in between, until one of them
-    /// reaches its [`wait`](Self::wait). See
-    /// [what to do instead](crate::guide::patterns#read-two-files-that-a-writer-replaces).
+    /// All callers wait in one queue, so a reader waits behind a queued writer, and neither
+    /// starves. A writer in skip or reject mode never joins that queue, so overlapping readers can
+    /// starve it. If your database checks fencing tokens, only let it check those of writers.
+    ///
+    /// A guard isn't reentrant, and a spawned task doesn't share its parent's lock. So **reading
+    /// again while you hold a read guard deadlocks** if a writer has queued in between, until one
+    /// of them reaches its [`wait`](Self::wait). Tests can miss that, because it works until a
+    /// writer comes. Pass the data on instead, or take both locks with the attribute or
+    /// [`run`](Self::run), in the same task. Such a nested call can read under its caller's read or
+    /// write lock, but gets [`LockError::SelfDeadlock`] if it writes under a read lock.
+    /// [`write`](Self::write) has the other deadlocks.
     ///
     /// # Examples
     ///
@@ -370,7 +382,7 @@ impl<'a, Choice> LockRequest<'a, Choice> {
     /// Waits for the lock, and returns a guard that holds it until it is released or dropped.
     ///
     /// A guard can't cancel your code if the lock is lost, so prefer [`run`](Self::run), or send
-    /// the [fencing token](crate::guide::guards#fencing-tokens) with every write.
+    /// the [fencing token](crate::FencingToken) with every write.
     ///
     /// # Examples
     ///
@@ -456,7 +468,7 @@ impl<'a, Choice> LockRequest<'a, Choice> {
     /// # Examples
     ///
     /// A lock alone doesn't stop a retry from repeating the work. For work that isn't safe to
-    /// repeat, see [how not to pay twice](crate::guide::payments).
+    /// repeat, see [the payments guide](crate::guide::payments).
     ///
     /// ```
     /// use std::time::Duration;
@@ -507,8 +519,9 @@ impl<'a, Choice> LockRequest<'a, Choice> {
     /// [`LockGuard::blocking_release`].
     ///
     /// A signal doesn't interrupt it, so a host that handles Ctrl-C itself, such as Python, only
-    /// reacts when the wait ends. In such a host, poll [`acquire`](Self::acquire)
-    /// [between checks for signals](crate::guide::hosts#python-extensions).
+    /// reacts when the wait ends. In such a host, poll one [`acquire`](Self::acquire) future in a
+    /// loop, and between polls sleep briefly and call `check_signals`. The call keeps its place in
+    /// the queue until you drop it.
     ///
     /// # Errors
     ///
@@ -531,7 +544,7 @@ impl<'a, Choice> LockRequest<'a, Choice> {
     ///
     /// **If the lock is lost, nothing can cancel `function`.** It runs to completion while another
     /// caller may hold the lock. The call then discards its value and returns [`LockError::Lost`],
-    /// or returns the value with [`OnLost::Continue`]. Only [fencing tokens](crate::guide::guards#fencing-tokens)
+    /// or returns the value with [`OnLost::Continue`]. Only [fencing tokens](crate::FencingToken)
     /// protect your data in this case, so send the token with every write, and have the database
     /// reject older ones. In a long function, also check
     /// [`HeldLock::is_held`](crate::HeldLock::is_held) between steps.

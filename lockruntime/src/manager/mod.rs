@@ -77,7 +77,11 @@ use crate::watchdog::Watchdog;
 /// clone and guard are dropped and all locks are released. A normal exit of the process
 /// [waits briefly](crate::guide::guarantees#when-the-process-exits) for releases that have begun,
 /// but a lock that is still held stays locked until its lease expires. So run a service in
-/// [`serve`](Self::serve), and end [a script](crate::guide::guards#a-script) with a shutdown.
+/// [`serve`](Self::serve), and end [a script](crate::guide::recipes#a-script) with a shutdown.
+///
+/// Locks work on any executor, because the watchdog has its own runtime. Only `every`, `leader`,
+/// `transaction`, stored HTTP responses and the idempotency layer's `wait` need a tokio runtime
+/// with timers.
 ///
 /// ```
 /// use std::time::Duration;
@@ -253,8 +257,8 @@ impl LockManager {
     /// # Ok(()) }
     /// ```
     ///
-    /// Tests share their process, so a [fixture](crate::guide::service#5-test-it) should ignore the
-    /// error: `LockManager::memory().install().ok();`. All tests then share the first manager's
+    /// Tests share their process, so a [fixture](crate::guide::service#testing-it) should ignore
+    /// the error: `LockManager::memory().install().ok();`. All tests then share the first manager's
     /// keys and stored results.
     ///
     /// Only a manager for `within` alone, from `without_storage` or `none://`, can be installed
@@ -452,6 +456,11 @@ impl LockManager {
     /// A readiness probe should only fail for [fatal](crate::Finding::is_fatal) findings. Plain
     /// locks still work with the others, such as an eviction policy, so alert on those instead.
     ///
+    /// With this check in your probe, an outage of the backend makes all instances unready. If
+    /// their other routes should keep serving, only check
+    /// [`is_shutting_down`](Self::is_shutting_down). On a cluster, one dead master makes this an
+    /// error on all instances, so let the probe's failure threshold outlast a failover.
+    ///
     /// **This doesn't check [durability](crate::guide::redis#durability)**, so it can pass while all
     /// calls with `on_interrupted = "refuse"` fail. Run `lockctl doctor` before you deploy those.
     /// It does report that they have stopped because
@@ -546,7 +555,7 @@ impl LockManager {
     /// synchronous version of [`shutdown`](Self::shutdown).
     ///
     /// The exit of a process waits at most one second for its releases. Call this at the end of
-    /// [a script](crate::guide::guards#a-script), so that its last release or result of `once`
+    /// [a script](crate::guide::recipes#a-script), so that its last release or result of `once`
     /// also outlasts a failover.
     ///
     /// Stop the threads that hold locks first. A shutdown can't cancel a guard or a synchronous

@@ -145,7 +145,7 @@ impl<'a, Choice> OnceRequest<'a, Choice> {
     ///
     /// Pass `None` for the value that all earlier requests had, because `None` leaves the
     /// fingerprint as it was. The name is part of the hash, while the order of extras isn't. See
-    /// [the guide](crate::guide::once#adding-data-to-a-fingerprint).
+    /// [the guide](crate::guide::key_changes#adding-data-to-a-fingerprint).
     ///
     /// The call returns [`LockError::InvalidKey`] if it has no fingerprint, if two extras have the
     /// same name, or if `value` fails to serialize.

@@ -138,8 +138,22 @@ impl LockManager {
     /// Check the [`Resolved`] that you get, because `resolve(…).await??;` discards
     /// [`Busy`](Resolved::Busy), which means that nothing was recorded.
     ///
-    /// [`guide::once`](crate::guide::once#unknown-outcomes) has a complete job, and the limits for
-    /// `transaction` and `web::IdempotencyKeys`.
+    /// [The guide](crate::guide::once#a-reconciling-job) has a complete job. Keep these limits in
+    /// mind:
+    ///
+    /// * If the attempt's own result arrives during `ask`, it stays, whatever you answer. So use
+    ///   this method instead of `forget_result`, which would delete it.
+    /// * Write the rows that the function would have written before you return `Done`, because it
+    ///   won't run again. For a handler, the value must be [what it
+    ///   stores](crate::distributed_lock#handlers), such as the `T` of a `Json<T>`, or
+    ///   `[201, value]` with a status.
+    /// * With `transaction`, only use `NotDone`, because its results belong in your database.
+    ///   Repair the rows first, so that the next run finds the charge there. If your function
+    ///   doesn't check those rows before it charges, leave the mark.
+    /// * A key of `web::IdempotencyKeys` takes no value, so its retries get "Already done".
+    /// * Resolve your marks before you lower a TTL. With `"run"`, a retry can leave a second mark,
+    ///   which then expires before the first. The list only shows the mark that expires last, so
+    ///   you would ask the bank about the old attempt, while `NotDone` clears both.
     ///
     /// # Examples
     ///

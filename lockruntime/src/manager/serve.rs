@@ -60,7 +60,7 @@ impl LockManager {
     ///
     /// For actix-web, pass `|stop| server.shutdown_signal(stop).run()`. A
     /// [worker](crate::guide::background) passes its job, leader or consumer, while a
-    /// [task queue](crate::guide::consumers#a-task-queue) has to stop before the locks.
+    /// [task queue](crate::guide::background#a-task-queue) has to stop before the locks.
     ///
     /// 1. At the signal, [`is_shutting_down`](Self::is_shutting_down) becomes true. Requests still
     ///    get their locks.
@@ -72,22 +72,63 @@ impl LockManager {
     ///    counts the results of `once` that the backend hasn't confirmed, or else the other
     ///    releases. It never exits the process.
     ///
-    /// With 20 s, started work has at least 14 s. The [guide](crate::guide::cancellation#shutting-down-a-service) explains how
-    /// to choose a budget, and what a shutdown can't protect.
+    /// With 20 s, started work has at least 14 s. The
+    /// [guide](crate::guide::cancellation#shutting-down-a-service) explains how to choose a budget.
+    /// Without `RunToEnd`, this waits for your server, and for each function that holds a lock. If
+    /// you clean up afterwards, put a timeout around that, because sqlx's `db.close()`, for
+    /// example, waits for a handler that hangs.
     ///
     /// If the server returns or panics before the signal, the locks shut down first, and `serve`
     /// then does the same. A call of `shutdown` elsewhere also stops the server, but skips the
     /// drain, and the shorter budget applies. A manager only shuts down once, so a later `serve`
     /// logs a warning, and stops its server at once.
     ///
+    /// If you pass your own signal, wait for SIGTERM as well as Ctrl-C, because
+    /// `tokio::signal::ctrl_c` doesn't catch it. A second signal doesn't shorten the budget, except
+    /// on Windows, where it ends the process.
+    ///
+    /// # What a shutdown doesn't protect
+    ///
+    /// A shutdown waits for started handlers, and for any function that holds a lease. Other code
+    /// needs your help:
+    ///
+    /// - An endless response, or a request that is never fully sent, uses the whole budget. End it
+    ///   at `shutdown_requested`.
+    /// - A spawned task, a streamed body or a WebSocket isn't part of its handler. After the drain,
+    ///   it only gets locks inside a locked function that is still running, or in that function's
+    ///   `scope`. So put steps that belong together into one locked function, and spawn that with
+    ///   `tokio::spawn(locks.scope(book(id)))`.
+    /// - A loop that isn't ours, such as a bot's or a task queue's, must [stop before the locks
+    ///   do](crate::guide::background#running-it), or the work that it takes fails with
+    ///   `ShuttingDown`.
+    /// - Code that holds a guard or blocks its thread can't be cancelled, and tokio waits for
+    ///   `spawn_blocking` before it exits. Outside a started handler, code that only holds a guard
+    ///   also gets no further locks. So check `is_shutting_down`, and finish early.
+    /// - A call with `within` holds no lease, so the process can exit during one, which rolls it
+    ///   back. To make the shutdown wait, call it in a handler or a job, or inside `run_to_end`.
+    ///   Give it a `wait`, because a shutdown can't interrupt it while it waits for its key.
+    /// - Each lock [behind `IdempotencyKeys`](crate::guide::idempotency#the-layer) needs a `wait`
+    ///   too.
+    ///
+    /// # With actix-web
+    ///
+    /// Once actix-web is told to stop, each worker exits as soon as it has no clients. That drops
+    /// the handlers whose clients have disconnected, and breaks the pooled database connections
+    /// that the worker has opened. So `serve` only stops actix-web after the started handlers have
+    /// finished. A request that asks for its first lock after the drain gets a 503, unless its
+    /// database connection breaks first.
+    ///
     /// **Spawn actix-web's server if it shares your future with other work.** Dropping that server
     /// stops its workers in the middle of their handlers, and `select!`, `try_join!` or a panic in
-    /// a `join!` drop it. The guide shows [two servers](crate::guide::cancellation#two-servers).
+    /// a `join!` drop it. There is only one `stop`, so stop a second server with
+    /// [`shutdown_requested`](Self::shutdown_requested), as `examples/recipes/two_servers.md` does.
     ///
     /// # With a second manager
     ///
-    /// Call [its `shutdown`](crate::guide::cancellation#with-a-second-manager) after `serve`. Its
-    /// locks get less protection:
+    /// `serve` waits for a second manager's handlers, but not for its releases. So call its
+    /// `shutdown` after `serve`, even if you only use it for `within`, and keep the sum of both
+    /// budgets below your supervisor's limit. Give each of its calls a `wait`, because the shutdown
+    /// can't interrupt those. Its locks also get less protection:
     ///
     /// * Holding one doesn't always keep a handler running. If its client has disconnected, `serve`
     ///   drops the handler near the end of the budget, unless its first lock came from the second
@@ -181,7 +222,7 @@ impl LockManager {
     ///
     /// Use it to end a wait, such as for a timer or the next message. Don't race it against a
     /// locked call, because that cancels the function midway. The guide to
-    /// [consumers](crate::guide::consumers#the-loop) leads to an example.
+    /// [consumers](crate::guide::background#the-loop) leads to an example.
     ///
     /// # Cancel safety
     ///

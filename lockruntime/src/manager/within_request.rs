@@ -141,7 +141,7 @@ fn needs_storage(options: &AcquireOptions) -> Option<&'static str> {
 impl<Choice> OnceRequest<'_, Choice> {
     /// Waits for the lock inside your transaction, like [`LockRequest::acquire_within`]. Then it
     /// returns the stored value, or else a [`Claim`], in which you store the value of your work.
-    /// See the [guide](crate::guide::within#without-the-attribute).
+    /// See the [guide](crate::within#without-the-attribute).
     ///
     /// # Cancel safety
     ///

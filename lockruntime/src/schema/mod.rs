@@ -8,6 +8,66 @@
 //! replaces a function's body with one that serves the same callers, so running instances keep
 //! working. **Beside a running service, commit each migration alone**, because calls wait for the
 //! tables that it has locked until its transaction ends.
+//!
+//! # Beside a running service
+//!
+//! Migrations 5 and 6 add columns to the tables of `postgres://`, and all of its calls wait while
+//! those tables are locked. Both wait for their locks for only 50 ms at a time. If a backup or a
+//! vacuum keeps using the tables, migration 5 fails after about seven seconds and changes nothing,
+//! so repeat it later. Instances that start together then fail together.
+//!
+//! With `locks.migrate()`, `transaction::migrate` and `lockctl schema | psql`, the server commits
+//! without waiting for the client, so an instance that vanishes leaves no table locked. Don't add
+//! psql's `-1`, which takes that away. With `within::migrate`, the locks last until you commit. If
+//! its transaction is idle for 5 s after migration 5, the server ends it.
+//!
+//! Migration 6 is skipped if it can't lock the table `results` within three seconds, as during a
+//! backup, so migrate again later. Your role's `statement_timeout` only ends the wait for an
+//! optional migration early, and its `transaction_timeout` is suspended meanwhile.
+//!
+//! # With your own migration tool
+//!
+//! - Run the files from one place only, because concurrent runs of a numbered migration often fail.
+//! - If you run a file again, also run all later ones, or it reverts the functions that they
+//!   replace. To repair a schema, use `lockctl schema --reapply` instead.
+//! - Commit migrations 5 and 6 alone. If your tool runs all pending migrations in one transaction,
+//!   every call stalls until the last of them has finished, and running functions can lose their
+//!   locks. Deploy each one without other migrations, or make the tool commit after each.
+//! - If you can, turn off the tool's transaction for those two files, as with `-- no-transaction`
+//!   in sqlx. Each is one atomic statement, so the server then commits it at once. Otherwise the
+//!   tables stay locked if the tool vanishes before its `COMMIT`. Migration 6 limits that to 5 s.
+//!   For migration 5, set `idle_in_transaction_session_timeout` for the tool's role.
+//!
+//! # The optional migration
+//!
+//! Migration 6 stores the key's name with each new result of `postgres://`, so that you can list
+//! results, and a key then stays readable for as long as its result. Without it, a key that has had
+//! 16 or more holders can refuse free permits for up to one lease after an exclusive call, and
+//! `transaction` can slow down if its table grows without autovacuum.
+//!
+//! `within::migrate` always leaves it out. The other ways that call `migrate`, and
+//! `lockctl schema`, skip it and still succeed if the role doesn't own the schema, if a backup is
+//! using its table, or if that is [in a publication](#with-logical-replication). `lockctl doctor`
+//! then passes, and says that it is missing and why.
+//!
+//! # With logical replication
+//!
+//! A publication `FOR ALL TABLES` includes the schema `lockruntime`. It replicates rows but not
+//! columns, and also the row with which a migration records itself. So a migration on the publisher
+//! **stops the whole subscription, including your own tables**, unless you keep this order. For
+//! migration 6, as the schema's owner:
+//!
+//! 1. On each subscriber, run `lockctl schema 6 | psql -v ON_ERROR_STOP=1 "$DATABASE_URL"`.
+//! 2. On each subscriber, run `DELETE FROM lockruntime.migrations WHERE number = 6`. Run no
+//!    `migrate` there until step 3 is done, because it would insert that row again.
+//! 3. On the publisher, run the command of step 1.
+//!
+//! Do the same for any other missing migration, with its number. `migrate` only holds back
+//! migration 6, so finish these steps for the earlier ones before you deploy.
+//!
+//! If a subscription has already stopped, look at the subscriber's log. For a missing column, run
+//! `lockctl schema | psql` there. For a duplicate key in `migrations`, delete the row with that
+//! number there. `lockctl doctor` and `migrate` notice a replicated row whose columns are missing.
 
 #[cfg(feature = "postgres-no-provider")]
 pub(crate) mod checks;

@@ -4,6 +4,11 @@
 //! The [guide](crate::guide::within#letting-the-library-open-the-transaction) shows how to use them. If your code opens the transaction
 //! itself, see [`within`](crate::within).
 //!
+#![cfg_attr(
+    any(not(doctest), feature = "sqlx-0_9"),
+    doc = concat!(include_str!("../docs/links.md"), "\n", include_str!("../docs/transaction_module.md"))
+)]
+//!
 //! # Algorithm
 //!
 //! Each key has a row in `lockruntime.commits`, and a *gate*: an advisory lock that is released
@@ -45,8 +50,8 @@
 //!    transaction a timeout. Only `migrate` has none.
 //! 8. **With `once`, a function that ends its own transaction leaves a claim.** Its `COMMIT`
 //!    commits the claim. Its `ROLLBACK` removes the claim, and its later writes commit one by one,
-//!    so the cleanup writes the claim again. Until then the function can run a second time: the
-//!    [reference](crate::guide::edge_cases#a-function-that-ends-its-transaction) lists those cases.
+//!    so the cleanup writes the claim again. Until then the function can run a second time, in
+//!    the cases that `RARE_CASES.md` lists.
 //! 9. **A connection only returns to the pool if nothing unexpected has happened on it.** Any other
 //!    connection keeps its pool slot while the server is still running its statement, and is then
 //!    closed. So the pool's limit holds, however calls end.

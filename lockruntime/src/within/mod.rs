@@ -3,6 +3,11 @@
 //! The lock is released when that transaction ends, and a `once` result commits with your writes.
 //! The [guide](crate::guide::within) shows how to use it.
 //!
+#![cfg_attr(
+    any(not(doctest), all(feature = "axum", feature = "sqlx-0_9")),
+    doc = concat!(include_str!("../docs/links.md"), "\n", include_str!("../docs/within_module.md"))
+)]
+//!
 //! # Algorithm
 //!
 //! A call sends its statements through the caller's [`TransactionClient`], and nothing to the
@@ -54,7 +59,7 @@
 //!    that can't return an error sends its statements in a savepoint, and panics if the transaction
 //!    is lost anyway.
 //!
-//! The [reference](crate::guide::edge_cases#limits-of-within) lists the limits of these invariants.
+//! The [reference](crate::within#limits-of-within) lists the limits of these invariants.
 //!
 //! # Dropping
 //!

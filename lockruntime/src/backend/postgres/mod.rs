@@ -50,6 +50,33 @@
 //! A request that is dropped in the queue is never sent. One that was sent belongs to its
 //! connection, which reads the reply. The backend never cancels a statement: a cancelled commit
 //! would be visible before a synchronous replica has it.
+//!
+//! # The URL in detail
+//!
+//! [The guide](crate::guide::postgres#url) lists its parameters.
+//!
+//! - If the URL names a certificate, `sslmode` is `require` by default. With `sslrootcert=system`
+//!   or the builder's `tls`, the default is `verify-full`.
+//! - `ssl=true` means `sslmode=require`. In a URL that begins with `jdbc:`, it means `verify-full`.
+//! - The tokens of [`credentials`](crate::LockManagerBuilder::credentials) are sent as passwords,
+//!   so PostgreSQL 18's OAuth isn't supported. A connection stays open after its password has
+//!   expired. If the credentials name another user, the manager reconnects as that user. Only the
+//!   connection for `listen=host` waits until it has to reconnect.
+//! - The manager ignores parameters that only tune other clients, such as `keepalives`,
+//!   `connection_limit` and `supa`. Any other unknown parameter is an error.
+//! - The manager obeys `PGSSLMODE`, `PGREQUIRESSL`, `PGCHANNELBINDING` and
+//!   `PGSSLMINPROTOCOLVERSION` where they are stricter than the URL, even than `sslmode=disable`.
+//!   `PGSSLROOTCERT` applies if neither the URL nor the builder names a CA, and the mode is at
+//!   least `require`, which it makes the default. Its value `system` means `verify-full`, and is an
+//!   error with a mode that allows plain text.
+//! - It refuses the demands that it can't meet, as variables and as parameters:
+//!   `PGGSSENCMODE=require`, `PGREQUIREAUTH`, `PGREQUIREPEER`, `PGSSLCRL`, `PGSSLCRLDIR`, and any
+//!   `PGSSLCERTMODE` but `allow`. It reads no service file, so with `PGSERVICE`, the URL needs an
+//!   `sslmode`.
+//! - It doesn't read `PGPASSWORD`, the other variables of libpq, `~/.pgpass` or `~/.postgresql`.
+//! - If TLS fails under `prefer`, the manager goes on without it, and warns.
+//! - The manager can only verify a certificate of X.509 version 3, whose key doesn't use the curve
+//!   P-521. For `verify-full`, the certificate must have the host in its `subjectAltName`.
 
 mod activity;
 mod addresses;

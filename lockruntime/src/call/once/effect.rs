@@ -26,9 +26,11 @@ use crate::telemetry;
 /// which may have charged. This function itself sends nothing.
 ///
 /// The effect belongs to the innermost running function that has a mark, so you can call this in a
-/// helper, or in a handler behind `web::IdempotencyKeys`. Wrap a spawned task in
-/// [`scope`](crate::LockManager::scope), or start the effect before you spawn it. Without such a
-/// function, this only logs a warning. See [`guide::once`](crate::guide::once#unknown-outcomes).
+/// helper, under a plain lock, or in a handler behind `web::IdempotencyKeys`. Wrap a spawned task
+/// in [`scope`](crate::LockManager::scope), with `allow(effect_in_helper)` if the function has
+/// `"refuse"`, or start the effect before you spawn it. Without such a function, as in
+/// `spawn_blocking`, this only logs a warning. The attribute has [the rules for nested
+/// calls](crate::distributed_lock#interrupted-attempts).
 ///
 /// # Examples
 ///
@@ -112,10 +114,16 @@ pub struct StartedEffect {
 
 impl StartedEffect {
     /// Takes this effect back, so that an `Err` permits a retry again. So does a handler's `Ok`
-    /// with [a status of 400 or more](crate::guide::once#handlers).
+    /// with [a status of 400 or more](crate::distributed_lock#handlers).
     ///
     /// Only call this after a clear refusal, such as a declined card. A timeout, a broken
     /// connection or a status of 500 doesn't show that nothing happened.
+    ///
+    /// A failure to connect, which reqwest reports as `error.is_connect()`, also shows that nothing
+    /// happened. That only holds for the charge's own request, without redirects, HTTP/3 or a retry
+    /// policy of your own, because reqwest only reports its last attempt's error. Its default
+    /// retries are safe, because they only resend a request that an HTTP/2 server says it hasn't
+    /// processed.
     ///
     /// The function's other effects stay, and so does the mark of an earlier attempt. Once the
     /// function has returned, this does nothing.

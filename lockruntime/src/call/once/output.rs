@@ -14,7 +14,7 @@ use crate::stored::LARGEST_VALUE;
 
 /// The return type of a function with `once`: `Result<T, E>`, or `()` with `mode = "skip"`. The
 /// value `T` is stored as JSON. With the `axum` and `actix` features, it can also be a response;
-/// see [`guide::once`](crate::guide::once#handlers).
+/// see [the attribute](crate::distributed_lock#handlers).
 #[cfg_attr(
     not(feature = "axum"),
     diagnostic::on_unimplemented(

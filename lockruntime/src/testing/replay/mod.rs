@@ -92,7 +92,7 @@ impl Replay {
 
     /// Sets the value that the test records as the sample's result.
     ///
-    /// That is [what the function stores](crate::guide::once#handlers): the `T` of its
+    /// That is [what the function stores](crate::distributed_lock#handlers): the `T` of its
     /// `Result<T, E>` or `Json<T>`, or `(201, value)` with a status. Fill every field. Pass the
     /// function's own type, and no reference, so that the test can see an enum's variant.
     ///

@@ -40,6 +40,10 @@ const POLICY: &str = "default-src 'none'; script-src 'unsafe-inline'; style-src 
 /// each read, for nine times as long but at most five seconds. The page shows the age of its data,
 /// and dims it after three seconds.
 ///
+/// Click a key to see its holders and its queue. Holders that stopped renewing and then vanished
+/// stay on the page for 15 minutes, but it only notices them while it is open. It doesn't show the
+/// locks of `within`.
+///
 /// The router only answers requests for an IP address, `localhost`, or a name that you pass to
 /// [`allow_host`](Self::allow_host).
 ///
@@ -73,6 +77,8 @@ impl Dashboard {
     }
 
     /// Lets anyone who can open the page forcibly release locks, as [`LockManager::evict`] does.
+    ///
+    /// Each holder gets its own button, and a request from another site gets status 403.
     pub fn allow_release(mut self) -> Self {
         self.may_release = true;
         self

@@ -17,7 +17,7 @@ use super::{HEADER, key};
 ///
 /// Clients choose their keys, so **always put the authenticated user into the lock's key too**.
 /// Otherwise one user can get another's result. If user ids repeat across tenants, add
-/// [the tenant](crate::guide::choosing#the-key) as well.
+/// [the tenant](crate::guide::service#choosing-the-key) as well.
 ///
 /// For an optional header, use [`OptionalIdempotencyKey`].
 ///

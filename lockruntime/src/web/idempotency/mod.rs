@@ -100,7 +100,7 @@ const LARGEST_RESPONSE_LIMIT: usize = 4 * 1_024 * 1_024;
 ///
 /// Your server's graceful shutdown doesn't wait for a handler whose client has disconnected, so add
 /// `RunToEnd` and run the server in [`LockManager::serve`]. The whole handler counts as started
-/// work, so [its locks need a `wait`](crate::guide::cancellation#with-idempotencykeys).
+/// work, so [its locks need a `wait`](crate::guide::idempotency#the-layer).
 ///
 /// # Locks inside the handler
 ///
