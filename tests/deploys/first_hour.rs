@@ -1,4 +1,4 @@
-//! Follows the README and then the payments guide on one Redis, with the pages' own code and URLs.
+//! Follows the README on Redis, and the payments guide on PostgreSQL, with the pages' own code and URLs.
 
 use std::io::read_to_string;
 use std::net::{SocketAddr, TcpStream};
@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 
 use examples::{Call, FakeBank};
 use futures_util::future::join_all;
+use tests::postgres::PostgresServer;
 use tests::server::Port;
 use tests::{Child, RedisServer, timing};
 
@@ -15,6 +16,7 @@ const GUIDE: &str = include_str!("../../lockruntime/src/docs/guide/payments.md")
 
 struct Machine {
     redis: RedisServer,
+    postgres: PostgresServer,
     bank: FakeBank,
 }
 
@@ -25,6 +27,8 @@ impl Machine {
         let mut instances = Vec::new();
         for line in page.lines().filter(|line| line.starts_with("$ LOCK_URL='")) {
             let url = line.split('\'').nth(1).unwrap();
+            let database = format!("postgres@{}/postgres", self.postgres.address());
+            let url = url.replace("user:password@127.0.0.1:5432/billing", &database);
             let port = Port::claim();
             let address = SocketAddr::from(([127, 0, 0, 1], port.number()));
             let mut command = Command::new(program);
@@ -82,9 +86,10 @@ fn the_readmes_first_program_prints_what_the_page_shows() {
 }
 
 #[tokio::test]
-async fn the_readme_takes_turns_then_pays_once_and_leaves_the_guide_its_own_keys() {
+async fn the_readme_takes_turns_then_pays_once_and_the_guide_starts_on_an_empty_database() {
     let machine = Machine {
         redis: RedisServer::start_durable(),
+        postgres: PostgresServer::start(&[]),
         bank: FakeBank::start("127.0.0.1:0", Duration::ZERO)
             .await
             .unwrap(),

@@ -17,7 +17,6 @@ use std::time::Duration;
 use examples::{Behavior, FakeBank};
 use lockruntime::{LockError, LockManager, Resolution, Resolved};
 use sqlx::query_as;
-use tests::page::Page;
 use tests::postgres::PostgresServer;
 use tests::{Child, calls, timing};
 use tests_postgres::{execute, pool};
@@ -132,13 +131,6 @@ impl Site {
         assert_eq!(self.pay(ANA).await.unwrap().cents, 4_500);
         self.assert_after_job(("paid", 0, 1)).await;
     }
-}
-
-#[test]
-fn the_code_of_the_recipe_is_tested() {
-    Page::read("lockruntime/src/docs/guide/once.md")
-        .file("examples/seats/orders.rs")
-        .assert_same();
 }
 
 #[tokio::test]

@@ -92,6 +92,13 @@ impl Page {
         }
     }
 
+    /// Adds the blocks of another page, for a file whose code is spread over both. Comments such as
+    /// `// Begin` still name the first page.
+    pub fn and_page(mut self, path: &str) -> Self {
+        self.blocks.extend(Self::read(path).blocks);
+        self
+    }
+
     /// Exempts the block that has these words.
     pub fn skip_block(mut self, words: &str) -> Self {
         let has_words = |block: &Block| block.lines.iter().any(|it| it.text.contains(words));

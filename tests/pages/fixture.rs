@@ -1,11 +1,11 @@
-//! The service page's fixture, which installs the default manager of this process.
+//! The fixture of "Testing", which installs the default manager of this process.
 
 use std::sync::Barrier;
 use std::sync::atomic::{AtomicU32, Ordering::SeqCst};
 
 use lockruntime::{LockError, LockManager, distributed_lock};
 
-use crate::service::install_test_locks;
+use crate::page_on_testing::install_test_locks;
 
 #[distributed_lock(key = "counter")]
 async fn increment(counter: &AtomicU32) -> Result<(), LockError> {

@@ -28,3 +28,7 @@ mod table_of_uses {
 mod service {
     include!(concat!(env!("OUT_DIR"), "/service.rs"));
 }
+
+mod page_on_testing {
+    include!(concat!(env!("OUT_DIR"), "/fixture.rs"));
+}

@@ -1,14 +1,13 @@
-//! The examples of "Semaphores and read-write locks". The database and the files are imitated.
+//! The recipes for semaphores and read-write locks. The database and the files are imitated.
 
 use std::collections::HashMap;
 
 use futures_util::future::{join_all, try_join_all};
 use lockruntime::testing::TestLocks;
-use tests::page::Page;
 use tokio::sync::Mutex;
 use tokio::time::{Instant, sleep, timeout};
 
-// Begin patterns.md
+// Begin recipes.md
 use lockruntime::distributed_lock;
 
 type Failure = Box<dyn std::error::Error + Send + Sync>;
@@ -50,7 +49,7 @@ async fn export_all_shops(locks: &LockManager, db: &Database) -> Result<String, 
         orders = db.read_all_shops() => Ok(orders?.join("\n")),
     }
 }
-// End patterns.md
+// End recipes.md
 
 const SECOND: Duration = Duration::from_secs(1);
 
@@ -256,11 +255,10 @@ async fn a_readers_wait_ends_its_deadlock_under_a_write_guard_and_a_nested_read_
 }
 
 #[test]
-fn the_code_of_the_patterns_is_tested() {
+fn the_count_of_permits_is_tested() {
     let count = "snapshot.held.iter().count() + snapshot.other_holders.len()";
-    assert!(include_str!("../../lockruntime/src/docs/patterns.md").contains(&format!("`{count}`")));
+    assert!(
+        include_str!("../../lockruntime/src/docs/guide/recipes.md").contains(&format!("`{count}`"))
+    );
     assert!(include_str!("patterns.rs").contains(&format!("    {count}\n}}")));
-    Page::read("lockruntime/src/docs/patterns.md")
-        .file("tests/pages/patterns.rs")
-        .assert_same();
 }

@@ -1,4 +1,4 @@
-//! What "Common questions" says about `permits` with `min_hold` as a rate limiter.
+//! What "Recipes" says about `permits` with `min_hold` as a rate limiter.
 
 use std::time::Duration;
 
@@ -36,7 +36,7 @@ async fn measure_gaps(work: Duration) -> Result<Vec<Duration>, LockError> {
 
 #[test]
 fn the_page_has_these_arguments() {
-    let page = include_str!("../../lockruntime/src/docs/questions.md");
+    let page = include_str!("../../lockruntime/src/docs/guide/recipes.md");
     assert!(page.contains(r#"`permits = 10, min_hold = "1s"`"#));
 }
 

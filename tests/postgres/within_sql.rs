@@ -17,14 +17,15 @@ use crate::bank::{self, Bank, Failure, SERVERS};
 const REFERENCE: &str = include_str!("../../lockruntime/src/docs/backends/postgres.md");
 const UNDO: &str = "DROP SCHEMA lockruntime CASCADE;";
 
-/// The reference's block in this language.
-fn block(language: &str) -> &'static str {
-    let (_, rest) = REFERENCE.split_once(&format!("```{language}\n")).unwrap();
-    rest.split_once("```").unwrap().0
+/// The reference's block that starts with these words.
+fn block(start: &str) -> &'static str {
+    let blocks = REFERENCE.split("```").skip(1).step_by(2);
+    let mut code = blocks.map(|block| block.split_once('\n').unwrap().1);
+    code.find(|code| code.starts_with(start)).unwrap()
 }
 
 async fn grant_rights(bank: &Bank) {
-    bank.sql(&block("sql").replace("payments", ROLE)).await;
+    bank.sql(&block("GRANT").replace("payments", ROLE)).await;
 }
 
 /// A new database with the short file and a ledger. The service has only the rights that the reference names.
@@ -195,7 +196,9 @@ async fn migrate(bank: &Bank) -> Output {
     let programs = sqlx::query_scalar("SELECT setting FROM pg_config WHERE name = 'BINDIR'");
     let programs: String = programs.fetch_one(&bank.admin).await.unwrap();
     let mut shell = Command::new("/bin/sh");
-    let psql = block("text").strip_prefix("lockctl schema | ").unwrap();
+    let psql = block("lockctl schema")
+        .strip_prefix("lockctl schema | ")
+        .unwrap();
     shell.args(["-c", psql]).env("PATH", programs);
     shell.env("DATABASE_URL", bank.url("postgres"));
     shell.stdin(Stdio::piped());
@@ -217,7 +220,7 @@ async fn the_migrations_apply_on_top_beside_running_payments_and_lose_no_result(
     let db = pool(&bank.url(ROLE), 4);
     let refused = bank::pay(&bank.locks, &bank.db, &bank.key).await;
     // The error advises the same command as the reference, which this test runs.
-    let command = format!("{:?}", format!("`{}`", block("text").trim()));
+    let command = format!("{:?}", format!("`{}`", block("lockctl schema").trim()));
     assert!(
         format!("{refused:?}").contains(command.trim_matches('"')),
         "{refused:?}"

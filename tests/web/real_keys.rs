@@ -1,4 +1,4 @@
-//! The table of keys in "Add it to your service".
+//! The table of keys in "Lock a function".
 
 use axum::{Extension, Json};
 use lockruntime::{LockError, LockManager, distributed_lock};

@@ -22,9 +22,9 @@ impl Bank {
 
     pub async fn charge(&self, boleto: u64, cents: u64) -> Result<Charge, BankError> {
         let request = self.client.post(format!("{}/charges", self.url));
-        // Begin payments.md
+        // Begin once.md
         let request = request.header("Idempotency-Key", format!("boleto:{boleto}"));
-        // End payments.md
+        // End once.md
         let body = serde_json::json!({ "boleto": boleto, "cents": cents });
         let response = request.json(&body).send().await?;
         match response.status() {
@@ -35,7 +35,7 @@ impl Bank {
     }
 }
 
-// Begin payments.md
+// Begin once.md
 #[distributed_lock(
     key = "boleto:<id>",
     once = "forever",
@@ -80,4 +80,4 @@ async fn read_recorded(id: u64) -> Result<Option<Receipt>, LockError> {
     }
     Ok(None)
 }
-// End payments.md
+// End once.md

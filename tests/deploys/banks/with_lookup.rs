@@ -17,13 +17,13 @@ use crate::payments::PayError;
     wait = "8s"
 )]
 async fn charge_once(bank: &Bank, id: u64, cents: u64) -> Result<Receipt, PayError> {
-    // Begin payments.md
+    // Begin once.md
     if lock.was_interrupted() {
         // Never charge here, because the earlier request may still be on its way.
         let receipt = bank.find_charge(id).await?;
         return receipt.ok_or(PayError::Unknown("no charge was found".into()));
     }
-    // End payments.md
+    // End once.md
     let effect = lockruntime::start_effect();
     match bank.charge(id, cents).await? {
         Charge::Paid(receipt) => Ok(receipt),
@@ -34,7 +34,7 @@ async fn charge_once(bank: &Bank, id: u64, cents: u64) -> Result<Receipt, PayErr
     }
 }
 
-// Begin payments.md
+// Begin once.md
 pub async fn pay(bank: &Bank, id: u64, cents: u64) -> Result<Receipt, PayError> {
     let outcome = match charge_once(bank, id, cents).await {
         Err(PayError::Lock(error @ LockError::NoResult { .. })) => {
@@ -59,4 +59,4 @@ async fn read_recorded(id: u64) -> Result<Option<Receipt>, LockError> {
     }
     Ok(None)
 }
-// End payments.md
+// End once.md

@@ -2,7 +2,7 @@
 
 #![expect(clippy::print_stdout, reason = "the test reads it")]
 
-// Begin guards.md
+// Begin recipes.md
 use std::process::ExitCode;
 use std::time::Duration;
 
@@ -20,7 +20,7 @@ fn main() -> Result<ExitCode, lockruntime::ConfigError> {
     eprintln!("{error:#}");
     Ok(ExitCode::from(code))
 }
-// End guards.md
+// End recipes.md
 
 fn seconds(count: u64) -> Duration {
     tests::timing::millis(count * 200)

@@ -10,17 +10,14 @@ fn the_code_of_background_is_tested() {
         .file("tests/pages/guide/code/batch.rs")
         .file("tests/deploys/flags.rs")
         .file("tests/deploys/term_tasks.rs")
-        .assert_same();
-}
-
-#[test]
-fn the_code_of_consumers_is_tested() {
-    Page::read("lockruntime/src/docs/guide/consumers.md")
-        .file("tests/pages/guide/services/worker.rs")
         .file("tests/pages/guide/code/is_outage.rs")
         .file("tests/pages/guide/snippets.rs")
         .excerpt("examples/consumer/recipe.rs", "fn is_outage(", 9)
         .assert_same();
+}
+
+#[test]
+fn the_code_of_the_consumers_loop_is_tested() {
     let imports = ["use std::time", "use lockruntime", "use tokio", "use crate"];
     Page::read("examples/recipes/consumer_loop.md")
         // Only `projects/consumer` has these two blocks.
@@ -33,7 +30,7 @@ fn the_code_of_consumers_is_tested() {
 
 #[test]
 fn the_task_queues_copy_of_handle_and_is_outage_is_tested() {
-    let page = include_str!("../../../lockruntime/src/docs/guide/consumers.md");
+    let page = include_str!("../../../lockruntime/src/docs/guide/background.md");
     let file = include_str!("../../../examples/frameworks/src/bin/with_apalis.rs");
     for start in ["fn handle(", "fn is_outage("] {
         let (_, rest) = file.split_once(start).unwrap();
@@ -66,13 +63,6 @@ fn the_code_of_frameworks_is_tested() {
 }
 
 #[test]
-fn the_code_of_guards_is_tested() {
-    Page::read("lockruntime/src/docs/guide/guards.md")
-        .file("tests/kit/bin/script.rs")
-        .assert_same();
-}
-
-#[test]
 fn the_code_of_idempotency_is_tested() {
     Page::read("lockruntime/src/docs/guide/idempotency.md")
         .file("tests/pages/guide/services/payments/layer.rs")
@@ -89,14 +79,26 @@ fn the_code_of_key_changes_is_tested() {
 }
 
 #[test]
-fn the_code_of_payments_is_tested() {
-    Page::read("lockruntime/src/docs/guide/payments.md")
+fn the_code_of_payments_and_once_is_tested() {
+    let job = ["mod reconcile;", "tokio::spawn(reconcile::"];
+    Page::read("lockruntime/src/docs/guide/once.md")
+        .and_page("lockruntime/src/docs/guide/payments.md")
         // `projects/axum` runs it straight from the page.
         .skip_block("Replay::new")
         .file("examples/boletos/bank.rs")
         .file("examples/boletos/payments.rs")
+        .file("examples/boletos/axum_routes.rs")
+        .file_without("examples/boletos/axum_main.rs", &job)
         .file("tests/deploys/banks/with_key.rs")
         .file("tests/deploys/banks/with_lookup.rs")
+        .file("examples/seats/orders.rs")
+        .assert_same();
+}
+
+#[test]
+fn the_code_of_cancellation_is_tested() {
+    Page::read("lockruntime/src/docs/guide/cancellation.md")
+        .excerpt("examples/axum_service.rs", "let locks", 5)
         .assert_same();
 }
 
@@ -151,17 +153,9 @@ fn each_example_that_a_guide_copies_is_tested() {
 #[test]
 fn the_code_of_testing_is_tested() {
     Page::read("lockruntime/src/docs/testing.md")
+        .skip_block("fn install_test_locks") // `tests/pages` runs it.
         .file("tests/pages/guide/snippets.rs")
         .file("tests/pages/lasting_results/replay.rs")
-        .assert_same();
-}
-
-#[test]
-fn the_code_of_transfers_is_tested() {
-    Page::read("lockruntime/src/docs/guide/transfers.md")
-        .file("tests/pages/guide/code/transfer.rs")
-        .file("tests/pages/guide/services/payments/mod.rs")
-        .file("tests/pages/guide/snippets.rs")
         .assert_same();
 }
 
@@ -169,9 +163,12 @@ fn the_code_of_transfers_is_tested() {
 fn the_code_of_within_is_tested() {
     Page::read("lockruntime/src/docs/guide/within.md")
         .file("examples/within/src/payments.rs")
+        .file("examples/within/src/main.rs")
         .file("tests/pages/guide/services/payments/mod.rs")
-        .file("tests/pages/guide/within_batch.rs")
         .file("tests/pages/guide/code/with_sqlx.rs")
+        .assert_same();
+    Page::read("lockruntime/src/docs/within_module.md")
+        .file("tests/pages/guide/within_batch.rs")
         .assert_same();
 }
 
@@ -192,6 +189,11 @@ fn the_code_inside_sentences_is_tested() {
             include_str!("../../../examples/recipes/within_beside_redis.md"),
             include_str!("services/within_after_readme.rs"),
             "payments::LOCKS.shutdown(budget / 4).await;",
+        ),
+        (
+            include_str!("../../../lockruntime/src/docs/guide/once.md"),
+            include_str!("../../../examples/boletos/axum_main.rs"),
+            "tokio::spawn(reconcile::run_job(locks.clone(), bank.clone()));",
         ),
     ] {
         assert!(page.contains(&format!("`{code}`")), "the page lacks {code}");

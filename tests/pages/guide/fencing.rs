@@ -1,16 +1,16 @@
-//! The SQL of the guide to fencing tokens, taken from its text.
+//! The SQL in the documentation of `FencingToken`, taken from its text.
 
 use sqlx::{AssertSqlSafe, PgPool};
 
 use crate::bank::Bank;
 
-const GUIDE: &str = include_str!("../../../lockruntime/src/docs/guide/guards.md");
+const SOURCE: &str = include_str!("../../../lockruntime/src/token.rs");
 
-/// The guide's block of SQL that begins with these words.
+/// The one-line block of SQL that begins with these words.
 fn statement(start: &str) -> AssertSqlSafe<&'static str> {
-    let mut blocks = GUIDE.split("```sql\n").skip(1);
+    let mut blocks = SOURCE.split("```sql\n/// ").skip(1);
     let block = blocks.find(|block| block.starts_with(start)).unwrap();
-    AssertSqlSafe(block.split("```").next().unwrap())
+    AssertSqlSafe(block.lines().next().unwrap())
 }
 
 async fn read(db: &PgPool, id: i64, token: i64) -> Option<i64> {

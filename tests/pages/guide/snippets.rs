@@ -63,7 +63,7 @@ fn each_install_line_keeps_the_warnings_and_all_commands_of_lockctl() {
         include_str!("../../../lockruntime/README.pt-BR.md"),
         include_str!("../../../lockruntime/src/docs/guide/within.md"),
         include_str!("../../../lockruntime/src/docs/settings.md"),
-        include_str!("../../../lockruntime/src/docs/lockctl.md"),
+        include_str!("../../../lockruntime/src/docs/operating.md"),
     ];
     for (words, feature) in [
         ("--no-default-features", "tracing"),
@@ -119,14 +119,14 @@ mod transfers {
     use super::ledger;
     use super::transfer::{PayError, transfer};
 
-    // Begin transfers.md
+    // Begin recipes.md
     #[distributed_lock(key = "deposit:<user>:<key>", once = "forever", fingerprint = cents, wait = "5s", on_interrupted = "refuse")]
     #[distributed_lock(key = "account:<user>", wait = "5s")]
     async fn deposit(user: i64, key: &str, cents: u32) -> Result<i64, PayError> {
         let _effect = lockruntime::start_effect();
         ledger::add_money(user, cents).await
     }
-    // End transfers.md
+    // End recipes.md
 
     #[tokio::test]
     async fn deposits_and_transfers_exclude_each_other_and_each_request_counts_once() {
@@ -172,7 +172,7 @@ mod consumer {
         body: String,
     }
 
-    // Begin consumers.md
+    // Begin background.md
     async fn handle(db: &sqlx::PgPool, message: &Message) -> Result<(), Failure> {
         let mut tx = db.begin().await?;
         insert_order(&mut tx, message).await?;
@@ -187,7 +187,7 @@ mod consumer {
             .await?;
         Ok(())
     }
-    // End consumers.md
+    // End background.md
 
     #[tokio::test]
     async fn duplicates_of_a_message_write_one_row_and_a_failure_stores_nothing() {
@@ -262,7 +262,7 @@ mod inner_locks {
         error: Mutex<Option<Failure>>,
     }
 
-    // Begin consumers.md
+    // Begin background.md
     #[distributed_lock(
         key = "orders:<message.id>",
         once = "7d",
@@ -277,7 +277,7 @@ mod inner_locks {
         // As text, a lock error from inside `apply` can't pass for an outage, which is retried forever.
         outcome.map_err(|error| format!("{error:#}").into())
     }
-    // End consumers.md
+    // End background.md
 
     async fn apply(message: &Message) -> Result<(), Failure> {
         tokio::task::yield_now().await;

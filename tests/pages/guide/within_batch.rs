@@ -13,7 +13,7 @@ use super::within_service::MIGRATIONS;
 // As a module, the example would keep `pay` private.
 include!("../../../examples/within/src/payments.rs");
 
-// Begin within.md
+// Begin within_module.md
 use std::collections::BTreeMap;
 
 use sqlx::Connection;
@@ -39,9 +39,9 @@ async fn pay_all(
     tx.commit().await?;
     Ok(failed_keys)
 }
-// End within.md
+// End within_module.md
 
-// Begin within.md
+// Begin within_module.md
 use lockruntime::{LockError, ResultLookup, key};
 
 async fn find_payment(db: &PgPool, user: i64, key: &str) -> Result<Option<i64>, LockError> {
@@ -51,7 +51,7 @@ async fn find_payment(db: &PgPool, user: i64, key: &str) -> Result<Option<i64>, 
     };
     Ok(found.value)
 }
-// End within.md
+// End within_module.md
 
 #[tokio::test]
 async fn a_batch_keeps_the_items_around_an_sql_error_and_its_retry_pays_only_the_rest() {

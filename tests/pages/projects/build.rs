@@ -19,7 +19,7 @@ fn main() -> Result<()> {
 }
 
 fn write_actix_service() -> Result<()> {
-    write_payment(&["pub struct Bank"], &[])?;
+    write_payment("", &[])?;
     write("actix_routes.rs", &copy_example("actix_routes.rs")?)?;
     let main = copy_example("actix_main.rs")?;
     let lines = main.lines().filter(|line| !line.contains("reconcile"));
@@ -28,14 +28,17 @@ fn write_actix_service() -> Result<()> {
 
 /// This one also gets the replay test, the lookup, and the reconciling job that needs that.
 fn write_axum_service() -> Result<()> {
-    write_payment(&["pub struct Bank", "fn find_charge"], &["Replay::new"])?;
-    write("axum_routes.rs", &copy_example("axum_routes.rs")?)?;
+    write_payment(&copy("once", &["fn find_charge"])?, &["Replay::new"])?;
+    write("axum_routes.rs", &copy("payments", &["pub fn routes"])?)?;
     write("reconcile.rs", &copy_example("reconcile.rs")?)?;
     write("main.rs", &copy_example("axum_main.rs")?)
 }
 
-fn write_payment(bank_blocks: &[&str], more_tests: &[&str]) -> Result<()> {
-    write("bank.rs", &copy("payments", bank_blocks)?)?;
+fn write_payment(lookup: &str, more_tests: &[&str]) -> Result<()> {
+    write(
+        "bank.rs",
+        &(copy("payments", &["pub struct Bank"])? + lookup),
+    )?;
     let blocks = ["enum PayError", "fn charge_once", "fn pay(", "tokio::test"];
     write(
         "payments.rs",
@@ -49,7 +52,7 @@ fn write_consumer() -> Result<()> {
     let recipe = "examples/recipes/consumer_loop.md";
     let worker = copy_from(recipe, &["let worker"])?;
     let main = main.replace(job.ok_or("no line has `worker`")?, &worker);
-    let handler = copy("consumers", &["max_hold", "fn is_outage"])?;
+    let handler = copy("background", &["fn handle(message", "fn is_outage"])?;
     let consumer = copy_from(recipe, &["fn consume", "struct Queue"])?;
     write("main.rs", &(main + &handler + &consumer))
 }

@@ -5,7 +5,7 @@
 #![allow(
     unused_imports,
     unused_variables,
-    reason = "the worker's imports serve three pages, and the reader fills in the broker's methods"
+    reason = "the worker's imports serve its whole page, and the reader fills in the broker's methods"
 )]
 
 include!(concat!(env!("OUT_DIR"), "/main.rs"));

@@ -225,8 +225,12 @@ async fn end(redis: &RedisServer) {
 fn the_code_of_the_recipes_is_tested() {
     Page::read("lockruntime/src/docs/guide/recipes.md")
         .excerpt("examples/cache/products.rs", "let key = ", 12)
-        .excerpt("tests/pages/recipes/code.rs", "#[distributed_lock(", 20)
         .file("tests/pages/recipes/code.rs")
+        .file("tests/pages/patterns.rs")
+        .file("tests/pages/guide/code/transfer.rs")
+        .file("tests/pages/guide/services/payments/mod.rs")
+        .file("tests/pages/guide/snippets.rs")
+        .file("tests/kit/bin/script.rs")
         .assert_same();
     Page::read("examples/recipes/refresh_token.md")
         .file("tests/pages/recipes/code.rs")

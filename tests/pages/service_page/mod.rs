@@ -1,4 +1,4 @@
-//! The page "Add it to your service": its two examples, and its recipes for error types.
+//! The page "Lock a function": its two examples, and its recipes for error types.
 
 // These bring their own unit tests.
 #[path = "../../../examples/actix_service.rs"]
@@ -142,13 +142,9 @@ fn all_code_of_the_page_is_tested() {
     let axum = "examples/axum_service.rs";
     let axum_recipes = "tests/pages/service_page/on_axum.rs";
     Page::read("lockruntime/src/docs/guide/service.md")
-        .skip_block("fn install_test_locks") // `tests/pages` runs it.
-        .excerpt(axum, "use std::time", 1)
-        .excerpt(axum, "use lockruntime", 2)
-        .excerpt(axum, "let locks", 5)
+        .and_page("lockruntime/src/docs/errors.md")
+        .file(axum)
         .excerpt("examples/actix_service.rs", "let locks", 8)
-        .excerpt(axum, "#[distributed_lock", 2)
-        .excerpt(axum, "impl IntoResponse", 8)
         .excerpt("tests/pages/service_page/with_clone.rs", "impl From", 7)
         .excerpt(axum_recipes, "impl From<LockError>", 6)
         .excerpt(axum_recipes, "let error", 4)
@@ -157,6 +153,5 @@ fn all_code_of_the_page_is_tested() {
             "if let Some(error)",
             3,
         )
-        .excerpt(axum, "#[tokio::test]", 13)
         .assert_same();
 }

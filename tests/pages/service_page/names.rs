@@ -1,4 +1,4 @@
-//! What the page says about who shares a lock.
+//! What the first two guides say about who shares a lock.
 
 use std::sync::atomic::{AtomicU32, Ordering::SeqCst};
 
@@ -7,11 +7,12 @@ use lockruntime::{LockError, LockManager, distributed_lock};
 use tests::{RedisServer, calls};
 
 const PAGE: &str = include_str!("../../../lockruntime/src/docs/guide/service.md");
+const BACKENDS: &str = include_str!("../../../lockruntime/src/docs/guide/choosing.md");
 
-/// A manager with the page's URL, after one replacement in it.
+/// A manager with the page's URL for Redis, after one replacement in it.
 fn manager(redis: &RedisServer, [old, new]: [&str; 2]) -> LockManager {
-    let (_, rest) = PAGE.split_once("export LOCK_URL='").unwrap();
-    let (url, _) = rest.split_once('\'').unwrap();
+    let mut quoted = BACKENDS.split('\'');
+    let url = quoted.find(|text| text.starts_with("redis://")).unwrap();
     assert!(url.contains(old), "{url} lacks {old}");
     let url = url.replace(old, new);
     let url = url.replace("127.0.0.1:6379", &redis.address());
@@ -47,7 +48,8 @@ async fn shares_with(change: [&str; 2]) -> [bool; 2] {
 
 #[tokio::test]
 async fn two_services_with_one_app_share_their_locks_and_results() {
-    assert!(PAGE.contains("give one `app` to all programs that change the same"));
+    let text = BACKENDS.replace('\n', " ");
+    assert!(text.contains("give one `app` to all programs that change the same"));
     assert_eq!(shares_with(["", ""]).await, [true; 2]);
 }
 

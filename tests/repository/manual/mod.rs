@@ -50,7 +50,12 @@ fn rustdoc_pages() -> Vec<(String, PathBuf)> {
         let (name, rest) = line.trim().split_once(": \"")?;
         Some((format!("guide::{name}"), rest.split('"').next()?))
     });
-    let others = [("distributed_lock", "attribute"), ("testing", "testing")];
+    let others = [
+        ("distributed_lock", "attribute"),
+        ("testing", "testing"),
+        ("transaction", "transaction_module"),
+        ("within", "within_module"),
+    ];
     let all = guide.chain(others.map(|(path, file)| (path.to_owned(), file)));
     all.map(|(path, file)| (path, in_crate(&format!("src/docs/{file}.md"))))
         .collect()

@@ -3,7 +3,7 @@
 use std::fs;
 use std::path::Path;
 
-use super::{SHARED, anchors, files_in, in_crate, links, rustdoc_pages, split};
+use super::{SHARED, anchors, files_in, in_crate, links, read, rustdoc_pages, split};
 
 fn works_in_a_browser(page: &Path, text: &str, link: &str) -> bool {
     let (file, anchor) = split(link);
@@ -133,6 +133,37 @@ fn the_index_lists_every_page() {
 }
 
 #[test]
+fn every_front_page_lists_the_same_six_guides() {
+    let six = [
+        "service",
+        "choosing",
+        "cancellation",
+        "payments",
+        "once",
+        "within",
+    ];
+    for file in [
+        "../README.md",
+        "README.md",
+        "README.pt-BR.md",
+        "src/docs/README.md",
+        "src/guide.rs",
+        "src/lib.rs",
+    ] {
+        let text = read(file);
+        let lines = text.lines().map(|line| line.trim_start_matches("//! "));
+        let items =
+            lines.filter(|line| line.starts_with(char::is_numeric) && line[1..].starts_with(". ["));
+        let targets: Vec<String> = items.flat_map(links).collect();
+        let names: Vec<&str> = targets
+            .iter()
+            .filter_map(|link| link.trim_end_matches(".md").rsplit(['/', ':']).next())
+            .collect();
+        assert_eq!(names, six, "{file}");
+    }
+}
+
+#[test]
 fn a_link_that_fails_in_either_place_is_found() {
     let page = in_crate("src/docs/errors.md");
     let good = "# It's here\n[a](#its-here) [b][once] [`LockError`]\n\n[once]: guide/once.md\n[`LockError`]: ../error/mod.rs";
@@ -145,10 +176,10 @@ fn a_link_that_fails_in_either_place_is_found() {
         "[no such heading](#nowhere)",
         "[no such file][once]\n\n[once]: once.md",
         "[another page][once]\n\n[once]: guide/payments.md",
-        "[another heading][once#limits]\n\n[once#limits]: guide/once.md#handlers",
+        "[another heading][once#a-reconciling-job]\n\n[once#a-reconciling-job]: guide/once.md#with-a-lookup",
         "[not in links.md][new]\n\n[new]: guide/once.md",
         "[`examples/ops`] in another folder\n\n[`examples/ops`]: ../../benches",
-        "[`AUDIT.md`] in another folder\n\n[`AUDIT.md`]: review.md",
+        "[`AUDIT.md`] in another folder\n\n[`AUDIT.md`]: recovery.md",
         "[`LockError`] in another file\n\n[`LockError`]: ../lib.rs",
     ] {
         assert_eq!(faulty_links(&page, bad).len(), 1, "{bad}");

@@ -27,15 +27,15 @@ exceptions! {
     RELEASED_EARLY: "an overlap after an early release", up to 0.6%,
         "guarantees.md" says "Somebody releases the lock manually";
     ENDED_GUARD: "an overlap with code whose guard has ended", up to 1.2%,
-        "guide/cancellation.md" says "can't stop your code";
+        "guarantees.md" says "can't stop your code";
     DEADLOCK: "a deadlock of inner calls without a `wait`", up to 2.0%,
         "guarantees.md" says "so lock both in one call, or set `wait`";
     LATE_RESULT: "a result that didn't reach the backend in time", up to 0.15%,
         "guarantees.md" says "So after a success, the function only runs again if";
     LATE_RELEASE: "a mark whose release didn't arrive", up to 0.35%,
-        "guide/once.md" says "or its release didn't arrive within the lease";
+        "attribute.md" says "or its release didn't arrive within the lease";
     KEPT_FOR_WAITERS: "a mark that outlasts its TTL for waiting calls", up to 0.55%,
-        "guide/once.md" says "even if its TTL is over";
+        "attribute.md" says "even if its TTL is over";
     LAPSED_LEASE: "a lease that ran out before `min_hold`", up to 0.05%,
         "guarantees.md" says "before the lease runs out";
     LATE_RENEWAL: "a key that outlives `min_hold` after a shutdown", up to 0.05%,

@@ -8,17 +8,17 @@ use crate::program::ONCE_KEYS;
 
 rules! {
     UNFINISHED: "a function that didn't finish leaves a mark",
-        "guide/once.md" says "Its function started and didn't finish";
+        "attribute.md" says "Its function started and didn't finish";
     EFFECT: "an `Err` after an effect leaves a mark",
-        "guide/once.md" says "It returned `Err` after [`start_effect`]";
+        "attribute.md" says "It returned `Err` after [`start_effect`]";
     INNER_EFFECT: "an `Err` after an inner function's effect leaves a mark",
-        "guide/once.md" says "both keys get a mark";
+        "attribute.md" says "both keys get a mark";
     INNER_CALL: "an `Err` after an interrupted inner call leaves a mark",
-        "guide/once.md" says "It returned `Err` after an inner call";
+        "attribute.md" says "It returned `Err` after an inner call";
     CAUSE: "a mark has a cause, and ends with a success or its TTL",
-        "guide/once.md" says "Any other `Err` says that a retry is safe";
+        "attribute.md" says "Any other `Err` says that a retry is safe";
     REFUSAL: "a call that finds a mark is refused if and only if it has \"refuse\"",
-        "guide/once.md" says "while the mark is there";
+        "attribute.md" says "while the mark is there";
 }
 
 /// Somebody has learned whether a key is marked, at some moment between `from` and `to`.

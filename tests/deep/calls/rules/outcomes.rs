@@ -8,9 +8,9 @@ use crate::program::Mode;
 
 rules! {
     TRUE_OUTCOME: "a call's outcome says what its function did",
-        "guide/cancellation.md" says "| what happens | the function | the call |";
+        "guide/cancellation.md" says "| What happens | The function | The call |";
     NO_PANIC: "a call only panics if its function does",
-        "guide/cancellation.md" says "| the function panics | unwinds | panics |";
+        "guide/cancellation.md" says "| The function panics | Unwinds | Panics |";
     CAUSE: "an error has the cause that it names",
         "guarantees.md" says "the function doesn't run, and the error says why";
     WHOLE_WAIT: "a call only times out after its `wait`",

@@ -11,7 +11,7 @@ rules! {
     STORED: "a success is stored",
         "guide/once.md" says "the call stores the value and releases the lock, in one step";
     WAITERS: "a call that waits for a success gets its value",
-        "guide/once.md" says "get it even if the function takes longer than `once`";
+        "attribute.md" says "get it even if the function takes longer than `once`";
     EXPIRY: "a result ends with its TTL",
         "guide/once.md" says "keeps the value until 24 hours after the first call got the lock";
 }

@@ -15,13 +15,13 @@ rules! {
     NO_NEW_WORK: "no new work starts after the drain",
         "guide/cancellation.md" says "only started handlers go on";
     INNER_LOCKS: "a running function gets its inner locks during a shutdown",
-        "guide/cancellation.md" says "Running functions can take their inner locks";
+        "../manager/mod.rs" says "can still acquire the other locks that it needs";
     LATER_LOCKS: "a started handler gets its later locks during a shutdown",
         "guide/cancellation.md" says "They get any further locks that they need";
     WAITS: "a shutdown waits for running functions",
-        "guide/cancellation.md" says "for any function that holds a lease";
+        "../manager/serve.rs" says "for any function that holds a lease";
     CANCELS: "a shutdown cancels the remaining functions",
-        "guide/cancellation.md" says "Functions are cancelled one second before the end";
+        "../manager/mod.rs" says "can run until one second of the budget is left";
     RUNS_TO_END: "a started handler isn't dropped",
         "guide/cancellation.md" says "finishes without its client";
 }

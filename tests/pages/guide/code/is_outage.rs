@@ -4,7 +4,7 @@ use lockruntime::LockError;
 
 type Failure = Box<dyn std::error::Error + Send + Sync>;
 
-// Begin consumers.md
+// Begin background.md
 pub(crate) fn is_outage(error: &Failure) -> bool {
     use LockError::{Backend, HoldCapReached, NotConfigured, Permission, Unsupported};
     match error.downcast_ref() {
@@ -14,4 +14,4 @@ pub(crate) fn is_outage(error: &Failure) -> bool {
         Some(error) => error.is_retryable(),
     }
 }
-// End consumers.md
+// End background.md

@@ -4,7 +4,7 @@ use lockruntime::distributed_lock;
 
 use super::ledger;
 
-// Begin transfers.md
+// Begin recipes.md
 pub(crate) type PayError = Box<dyn std::error::Error + Send + Sync>;
 
 #[distributed_lock(key = "transfer:<user>:<key>", once = "forever", fingerprint = (to, cents), wait = "5s", on_interrupted = "refuse")]
@@ -16,4 +16,4 @@ pub(crate) async fn transfer(user: i64, key: &str, to: i64, cents: u32) -> Resul
     let _effect = lockruntime::start_effect(); // after an error from here on, the money may have moved
     ledger::move_money(user, to, cents).await // returns a receipt
 }
-// End transfers.md
+// End recipes.md

@@ -87,7 +87,7 @@ async fn read_feed(db: Db, term: LeaderTerm) -> Result<(), Failure> {
 }
 // End background.md
 
-// Begin consumers.md
+// Begin background.md
 #[distributed_lock(
     key = "orders:<message.id>",
     once = "7d",
@@ -102,7 +102,7 @@ async fn handle(message: &Message) -> Result<(), Failure> {
     // As text, a lock error from inside `apply` can't pass for an outage, which is retried forever.
     outcome.map_err(|error| format!("{error:#}").into())
 }
-// End consumers.md
+// End background.md
 
 // Begin consumer_loop.md
 use std::panic::AssertUnwindSafe;

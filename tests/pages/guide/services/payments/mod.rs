@@ -15,7 +15,7 @@ use crate::ledger::Failure;
 // As a module, the example would keep `pay` and `failed` private.
 include!("../../../../../examples/within/src/payments.rs");
 
-// Begin transfers.md
+// Begin recipes.md
 #[distributed_lock(key = "transfer:<user>:<key>", once = "24h", fingerprint = (to, cents), wait = "5s", within = tx, manager = LOCKS)]
 #[distributed_lock(key = ["account:<user>", "account:<to>"], wait = "5s", within = tx, manager = LOCKS)]
 async fn transfer(tx: &mut PgConnection, user: i64, key: &str, to: i64, cents: u32) -> Result<i64> {
@@ -46,7 +46,7 @@ async fn transfer(tx: &mut PgConnection, user: i64, key: &str, to: i64, cents: u
         .await
         .map_err(failed)?)
 }
-// End transfers.md
+// End recipes.md
 
 // Begin within.md
 async fn checkout(
