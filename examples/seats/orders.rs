@@ -42,6 +42,7 @@ pub async fn expire_holds(shop: &Shop) -> Result<(), Error> {
     Ok(())
 }
 
+// Begin once.md
 /// Handles the bank's webhook. Answer an `Err` with a 503, so that the bank sends it again.
 ///
 /// This doesn't wait for the order's lock, because the bank may only answer the charge once its
@@ -62,3 +63,4 @@ pub async fn confirm(shop: &Shop, id: u64) -> Result<(), Error> {
     }
     Err("the order is locked, and its payment may still leave a mark".into())
 }
+// End once.md
