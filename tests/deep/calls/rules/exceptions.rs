@@ -44,8 +44,6 @@ exceptions! {
         "guarantees.md" says "A waiter that misses the backend's message about its turn";
     LIST_GIVES_UP: "a list that gives up the end of its `wait`", up to 0.15%,
         "../../../.github/RARE_CASES.md" says "last 20 ms";
-    LIST_STARTS_LATE: "a list that had its keys before a shutdown", up to 0.05%,
-        "../../../.github/RARE_CASES.md" says "already has all its keys";
     REJOINS_LATE: "a `wait` that ends while a shutdown requeues its call", up to 0.05%,
         "../../../.github/RARE_CASES.md" says "it returns `Backend` instead of `WaitTimedOut`";
     UNLOGGED_MARK: "a mark without a warning", up to 0.1%,

@@ -2,7 +2,6 @@
 
 use std::iter::successors;
 
-use super::exceptions::LIST_STARTS_LATE;
 use super::facts::TICK;
 use super::{Verdict, rules};
 use crate::history::{At, Call, Error, History, NEVER, Shutdown};
@@ -80,20 +79,7 @@ fn check_admission(history: &History, verdict: &mut Verdict, shutdown: &Shutdown
                 && history.share_a_handler(call, other)
         });
     if now.ms > shutdown.refuses_from() + TICK && !has_work_started {
-        let kept_a_key = |other: &Call| {
-            other.has_key_of(call)
-                && !(other.lock.is_shared && call.lock.is_shared)
-                && other.is_held_at_end
-                && (shutdown.refuses_from() + TICK..=now.ms).contains(&other.ended.ms)
-                && other.ended < now
-                && !history.was_forgotten(call, now.ms)
-        };
-        let was_renewing = call.is_list()
-            && !history.runs().any(kept_a_key)
-            && call.called.ms <= shutdown.refuses_from()
-            && history.was_disturbed(call, now.ms);
-        let holds = !call.has_run() || verdict.excuse(LIST_STARTS_LATE, was_renewing);
-        verdict.require(NO_NEW_WORK, call, holds);
+        verdict.require(NO_NEW_WORK, call, !call.has_run());
     }
     if !(shutdown.refuses_from()..shutdown.cancels_from()).contains(&now.ms) {
         return;
