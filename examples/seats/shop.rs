@@ -78,7 +78,9 @@ impl Shop {
             .rows_affected()
             == 0
         {
-            return Err(format!("order {id} was charged, but has no seat; refund it").into());
+            // The caller's error may only reach the bank.
+            tracing::error!(id, "the order was charged, but has no seat; refund it");
+            return Err("the order has no seat".into());
         }
         Ok(())
     }

@@ -162,6 +162,19 @@ async fn a_sentinel_user_without_its_permissions_is_reported_and_a_deaf_one_star
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_sentinel_user_that_may_not_list_the_others_pays_once_the_replicas_are_down() {
+    let watching = Settings::default()
+        .line("user lone on >pw allchannels +subscribe +sentinel -sentinel|sentinels");
+    let mut sentinel = Sentinel::with(&durable(), &watching, &[]);
+    sentinel.servers()[0].await_replicas(2);
+    let url = sentinel.url_in(ENVIRONMENT) + "&sentinel_password=pw&sentinel_user=lone";
+    let locks = checked(&url).build().unwrap();
+    sentinel.server(1).kill();
+    sentinel.server(2).kill();
+    Bank::default().pay(&locks, "with none").await.unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn one_of_two_replicas_is_enough_and_none_once_both_are_declared_down() {
     let mut sentinel = start_sentinel();
     let locks = checked(&sentinel.url_in(ENVIRONMENT)).build().unwrap();
