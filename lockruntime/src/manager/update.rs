@@ -48,7 +48,7 @@ impl LockManager {
     ///
     /// Fields keep their stored order even if `T` sorts them, as `serde_json::Value` does, and the
     /// parts that you don't change keep their text, such as `12.50` in an `f64`, or a list's order
-    /// in a set.
+    /// in a set. Numbers compare by their exact value.
     ///
     /// **This only sees the backend.** If the function has `within` or `transaction`, use
     /// `update_result_in`, or your database keeps the old value.
