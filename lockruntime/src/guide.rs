@@ -44,7 +44,8 @@
 //! - [Alternatives](self::comparison): when you need no lock, and how to switch from another one
 //! - The API's documentation has the details of each item, above all [the
 //!   attribute](crate::distributed_lock), [`within`](crate::within),
-//!   [`transaction`](crate::transaction) and [testing](crate::testing)
+//!   [`transaction`](crate::transaction) and [testing](crate::testing). Also see `LockGuard`,
+//!   `FencingToken`, `serve` and, for a readiness probe, `health`
 //!
 //! # Terms
 //!

@@ -498,6 +498,7 @@ impl<'a, Choice> LockRequest<'a, Choice> {
 
     /// Like [`run`](Self::run), but if the lock is held or has waiters, returns `None` without
     /// running `body`. That can drop the last change, so use `run` for work that must follow it.
+    /// The compiler doesn't warn if you discard that `None` with `.await?;`.
     ///
     /// # Cancel safety
     ///

@@ -381,7 +381,7 @@ impl LockManager {
     /// [`run`](LockRequest::run) or one of their variants.
     ///
     /// To lock the same key as an annotated function, build it with `key!`. `format!` produces a
-    /// different key if a value contains a `:`.
+    /// different key if a value contains a `:`, and a plain `"boleto:<id>"` is one key for all ids.
     ///
     /// # Examples
     ///

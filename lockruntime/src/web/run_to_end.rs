@@ -30,7 +30,7 @@ use crate::telemetry::in_current_span;
 /// completion.
 ///
 /// A timeout outside this layer doesn't end a handler that has started, so **the handler needs
-/// [deadlines of its own](crate::guide::cancellation#a-client-that-disconnects)**: `wait` for its
+/// [deadlines of its own](crate::guide::cancellation#a-function-that-hangs)**: `wait` for its
 /// later locks, `max_hold` for their functions, and a timeout for anything else, such as a long
 /// poll. With `within`, use PostgreSQL's `statement_timeout` and
 /// `idle_in_transaction_session_timeout`.
