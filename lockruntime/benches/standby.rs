@@ -17,8 +17,9 @@ use std::sync::Arc;
 use lockruntime::{LockError, LockManager, distributed_lock};
 use rates::{ROUNDS, measure, summarize};
 use tests::postgres::{DATABASE, PostgresServer, driver_url, url};
+use tokio::net::TcpStream;
 use tokio::sync::{Mutex, mpsc};
-use tokio_postgres::{Client, NoTls, Statement};
+use tokio_postgres::{Client, Config, NoTls, Statement};
 
 const POOL_SIZE: usize = 16;
 const TABLE: &str =
@@ -66,10 +67,13 @@ impl Payer {
 }
 
 impl Pool {
-    async fn connect(url: &str) -> Result<Self, Box<dyn Error>> {
+    async fn connect(address: &str) -> Result<Self, Box<dyn Error>> {
+        let config: Config = driver_url(address, DATABASE).parse()?;
         let (give_back, idle) = mpsc::unbounded_channel();
         for _ in 0..POOL_SIZE {
-            let (client, driver) = tokio_postgres::connect(url, NoTls).await?;
+            let socket = TcpStream::connect(address).await?;
+            socket.set_nodelay(true)?;
+            let (client, driver) = config.connect_raw(socket, NoTls).await?;
             tokio::spawn(driver);
             let mark = client.prepare(MARK).await?;
             let store = client.prepare(STORE).await?;
@@ -111,7 +115,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
     synchronous.set("synchronous_standby_names", "ha");
     let connect =
         |server: &PostgresServer| LockManager::from_url(&url(&server.address(), DATABASE));
-    let pool = Pool::connect(&driver_url(&synchronous.address(), DATABASE)).await?;
+    let pool = Pool::connect(&synchronous.address()).await?;
     let payers = [
         Payer::Library(connect(&asynchronous)?),
         Payer::Library(connect(&synchronous)?),
