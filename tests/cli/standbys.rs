@@ -60,7 +60,11 @@ fn doctor_says_whom_payments_wait_for_and_who_will_pause_them() {
     // A real standby may share that name, so only the slot exempts a receiver that has one.
     assert_has(
         &judge(&service, "reader"),
-        &["wait for reader_slot", "while reader_slot is away"],
+        &[
+            "warning calls",
+            "wait for reader_slot",
+            "application_name of reader_slot",
+        ],
     );
     let exempt = judge(&service, "\"other, reader_slot\"");
     assert_has(

@@ -103,8 +103,9 @@ the report lists those keys.
 mark expires one TTL from now, and has no start time.
 
 What it can't do:
-  - `within` and `transaction` keep their results in your database. Never record their keys, because
-    that protects nothing with `within`, and hides the true results of `transaction`.
+  - `within` and `transaction` keep their results in your database. Don't record their keys, because
+    that protects nothing with `within`, and hides the true results of `transaction`. The exception
+    is in \"Receipts whose rows are lost\" in guide::recovery.
   - The Idempotency-Key layer hashes its keys, so only `copy` brings its responses back.
   - It doesn't know a row's request, so a function with a fingerprint gets \"Already done\" instead
     of the value. Your service can read the value, and check its owner and amount itself: see

@@ -100,12 +100,19 @@ pub(super) fn check(look: &Look, exempt: &NeverPromoted, target: u64) -> Verdict
              {slotless}"
         ));
     }
+    let unclear = list(look, |it| exempt.is_unclear(it));
+    if let Some(unclear) = &unclear {
+        sentences.push(format!(
+            "LOCK_NEVER_PROMOTED has the application_name of {unclear}. Name a receiver by its \
+             slot if it has one, and otherwise by a name that no standby shares"
+        ));
+    }
     sentences.push(format!(
         "This was judged as the role {}, with {exempt}; use your service's URL and variable",
         look.role
     ));
     let text = sentences.join(". ");
-    if obstacle.is_some() || hidden.is_some() {
+    if obstacle.is_some() || hidden.is_some() || unclear.is_some() {
         problem(text)
     } else {
         Ok(text)

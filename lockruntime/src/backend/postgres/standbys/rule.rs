@@ -9,6 +9,9 @@
 //!    confirmed it. That doesn't hold if a receiver that never counts could have confirmed it.
 //! 3. Otherwise every connected standby must have the mark.
 //! 4. If none is connected, an unused slot may belong to a standby that is about to be promoted.
+//! 5. A receiver with a slot whose `application_name` the user has named may be either: the read
+//!    replica that they meant, or a standby that shares the name. So it must have the mark too, but
+//!    stands in for no other, in rule 2 or 4.
 
 use std::fmt;
 use std::time::Duration;
@@ -21,6 +24,8 @@ use crate::net::lock_url::unquoted;
 const BACKUPS: [&str; 4] = ["pg_basebackup", "pg_receivewal", "barman", "pghoard"];
 /// For how long an unused slot counts. It outlasts a primary that is cut off but still commits.
 const LONGEST_ABSENCE: Duration = Duration::from_mins(5);
+/// The `application_name` of each standby that has no `cluster_name`.
+const DEFAULT_NAME: &str = "walreceiver";
 
 /// The names and slots of the receivers that no failover promotes.
 #[derive(Debug, Default)]
@@ -44,12 +49,22 @@ impl NeverPromoted {
         self.0.iter().any(|name| name == "*")
     }
 
-    /// Rule 1, by the names alone. A receiver with a slot is only exempt by that slot, because its
-    /// `application_name` is often one that a real standby shares.
+    /// Rule 1, by the names alone. A receiver with a slot is only exempt by that slot.
     pub(in crate::backend::postgres) fn exempts(&self, receiver: &Receiver) -> bool {
         let mut names = receiver.name.iter().chain(&receiver.slot);
         let is_backup = |name: &String| BACKUPS.iter().any(|backup| name.starts_with(backup));
         names.any(is_backup) || is_listed(&self.0, receiver.label())
+    }
+
+    /// Rule 5.
+    fn has_name_of(&self, receiver: &Receiver) -> bool {
+        (receiver.name.as_deref()).is_some_and(|name| is_listed(&self.0, name))
+    }
+
+    /// Whether the user has named this receiver in a way that exempts nothing, or maybe too much.
+    pub(in crate::backend::postgres) fn is_unclear(&self, receiver: &Receiver) -> bool {
+        let is_shared = receiver.label() == DEFAULT_NAME;
+        !self.is_all() && self.has_name_of(receiver) && (is_shared || self.counts(receiver))
     }
 
     /// Whether the slot of this receiver would count while it is away.
@@ -115,10 +130,10 @@ pub(in crate::backend::postgres) enum Obstacle<'a> {
 pub(in crate::backend::postgres) fn is_synchronous(look: &Look, exempt: &NeverPromoted) -> bool {
     let (_, listed) = parse_synchronous_names(&look.synchronous_names);
     let mut confirmers = look.receivers.iter().filter(|it| it.may_confirm(&listed));
-    !listed.is_empty() && confirmers.all(|it| exempt.counts(it))
+    !listed.is_empty() && confirmers.all(|it| exempt.counts(it) && !exempt.has_name_of(it))
 }
 
-/// Rules 3 and 4, for the log up to `target`.
+/// Rules 3 to 5, for the log up to `target`.
 pub(in crate::backend::postgres) fn find_obstacle<'a>(
     look: &'a Look,
     exempt: &NeverPromoted,
@@ -128,12 +143,14 @@ pub(in crate::backend::postgres) fn find_obstacle<'a>(
     let (connected, away): (Vec<_>, Vec<_>) = standbys.partition(|it| it.process.is_some());
     let is_hidden = |standby: &&Receiver| standby.slot.is_none() && !standby.shows_details;
     let is_behind = |standby: &&Receiver| standby.flushed < Some(target);
-    if connected.is_empty() {
-        away.into_iter().find(is_behind).map(Obstacle::Away)
-    } else if let Some(standby) = connected.iter().copied().find(is_hidden) {
+    if let Some(standby) = connected.iter().copied().find(is_hidden) {
         Some(Obstacle::Hidden(standby))
+    } else if let Some(standby) = connected.iter().copied().find(is_behind) {
+        Some(Obstacle::Behind(standby))
+    } else if connected.iter().all(|it| exempt.has_name_of(it)) {
+        away.into_iter().find(is_behind).map(Obstacle::Away)
     } else {
-        connected.into_iter().find(is_behind).map(Obstacle::Behind)
+        None
     }
 }
 
@@ -142,19 +159,12 @@ impl Obstacle<'_> {
     pub(in crate::backend::postgres) fn describe(self, look: &Look) -> String {
         let (Self::Hidden(standby) | Self::Behind(standby) | Self::Away(standby)) = self;
         let label = standby.label();
-        let is_unused = |it: &Receiver| it.process.is_none();
         let problem = match self {
-            Self::Hidden(_) if look.receivers.iter().any(is_unused) => format!(
-                "the standby {label} isn't using a replication slot, so the role {} can't see \
-                 whether it has the latest writes. If one of the unused slots is its own, it can't \
-                 follow this primary, so read its log, and rewind or stop it. In either case, \
-                 granting that role pg_read_all_stats helps",
-                look.role
-            ),
             Self::Hidden(_) => format!(
-                "the standby {label} has no replication slot, so the role {} can't see whether it \
+                "the standby {label} uses no replication slot, so the role {} can't see whether it \
                  has the latest writes. Give it a slot, grant that role pg_read_all_stats, or list \
-                 only standbys in synchronous_standby_names",
+                 only standbys in synchronous_standby_names. If it already has a slot, it can't \
+                 follow this primary, so read its log",
                 look.role
             ),
             Self::Behind(_) => format!(
@@ -163,14 +173,14 @@ impl Obstacle<'_> {
             ),
             Self::Away(_) => format!(
                 "the standby of the replication slot {label} is away, so a failover could lose the \
-                 latest writes. That counts {}. Start or repair the standby, or if it is gone for good, run \
-                 SELECT pg_drop_replication_slot('{label}')",
+                 latest writes. That counts {}. Start or repair the standby, or if it is gone for \
+                 good, run SELECT pg_drop_replication_slot('{label}')",
                 describe_absence(look)
             ),
         };
         // Standbys often share a default name, which would then exempt all of them.
         let namesakes = look.receivers.iter().filter(|it| it.name == standby.name);
-        let has_own_name = namesakes.count() == 1 && label != "walreceiver";
+        let has_own_name = namesakes.count() == 1 && label != DEFAULT_NAME;
         let exemption = if standby.keeps_slot || has_own_name {
             format!("add {label}")
         } else {
@@ -268,6 +278,8 @@ mod tests {
             (&["a slotless stats behind"], "", "behind a"),
             (&["a", "b away"], "", ""),
             (&["a", "b away"], "a_slot", "away b_slot"),
+            (&["a", "b away"], "a", "away b_slot"),
+            (&["a", "b away", "c"], "a", ""),
             (&["a away"], "a", "away a_slot"),
             (&["a away recently"], "", "away a_slot"),
             (&["a away long"], "", ""),
@@ -297,6 +309,7 @@ mod tests {
             ("ANY 1 (*)", &["a", "pg_receivewal"], "", false),
             ("ANY 1 (a, b)", &["a", "b"], "", true),
             ("ANY 1 (a, b)", &["a", "b"], "b_slot", false),
+            ("ANY 1 (a, b)", &["a", "b"], "b", false),
         ] {
             let found = is_synchronous(&look(setting, receivers), &exempt(names));
             assert_eq!(found, expected, "{setting}: {receivers:?} without {names}");
@@ -310,6 +323,21 @@ mod tests {
             let obstacle = find_obstacle(&look, &exempt(""), TARGET).unwrap();
             let advice = obstacle.describe(&look);
             assert!(advice.contains("application_name of its own"), "{advice}");
+        }
+    }
+
+    #[test]
+    fn the_default_name_and_that_of_a_receiver_with_a_slot_are_unclear() {
+        for (words, names, expected) in [
+            ("a", "a", true),
+            ("a", "a,a_slot", false),
+            ("a slotless", "a", false),
+            ("walreceiver slotless", "walreceiver", true),
+            ("walreceiver slotless", "*", false),
+            ("walreceiver slotless", "", false),
+        ] {
+            let found = exempt(names).is_unclear(&receiver(words));
+            assert_eq!(found, expected, "{words} without {names}");
         }
     }
 
