@@ -89,6 +89,11 @@ fn doctor_says_whom_payments_wait_for_and_who_will_pause_them() {
         &judge(&service, ""),
         &["warning calls with \"refuse\" fail", "pg_read_all_stats"],
     );
+    let misspelled = judge(&service, "raeder_slot");
+    assert_has(
+        &misspelled,
+        &["raeder_slot, but this role sees no such slot"],
+    );
     let administrator = judge(&format!("{service}&user=postgres"), "");
     assert_has(
         &administrator,

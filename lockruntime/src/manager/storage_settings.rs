@@ -179,7 +179,7 @@ impl LockManagerBuilder {
     /// pay again**, so don't give a name that another standby shares, such as `walreceiver`.
     ///
     /// ```
-    /// let builder = lockruntime::LockManager::builder().never_promoted(["reports", "analytics"]);
+    /// let builder = lockruntime::LockManager::builder().never_promoted(["reports_slot"]);
     /// ```
     ///
     /// Other backends ignore it. One from [`backend_from_url`](crate::backend_from_url) only reads

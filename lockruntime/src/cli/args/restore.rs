@@ -9,12 +9,13 @@ use crate::manager::LONGEST_TTL;
 
 /// What both commands do when they are repeated, and their report.
 const REPORT_HELP: &str = "\
-This never waits for a lock. With your service stopped, it never replaces a result either, so you can
-interrupt and repeat it. A killed run leaves a few keys locked for 10 s. Resolve marks only after
-your last run, because a repeat undoes `resolve --not-done` and `forget`. On a Redis that is still in
-use, it can replace a late result that arrives within the same round trip; retries still don't run.
-It warns if the target evicts keys. If the target keeps refusing a large value, it gets the result
-without that value, so retries get \"Already done\", and the report lists that key, with code 1.
+This never waits for a lock. With your service stopped, it never replaces a result either, so you
+can interrupt and repeat it. A killed run leaves a few keys locked for 10 s. Resolve marks only
+after your last run, because a repeat undoes `resolve --not-done` and `forget`. On a Redis that is
+still in use, it can replace a late result that arrives within the same round trip; retries still
+don't run. It warns if the target evicts keys. If the target keeps refusing a large value, it gets
+the result without that value, so retries get \"Already done\", and the report lists that key, with
+code 1.
 
 Exit codes:
   0  every key was handled. Without --write, the last line says whether there is anything to write.

@@ -100,23 +100,38 @@ pub(super) fn check(look: &Look, exempt: &NeverPromoted, target: u64) -> Verdict
              {slotless}"
         ));
     }
-    let unclear = list(look, |it| exempt.is_unclear(it));
-    if let Some(unclear) = &unclear {
-        sentences.push(format!(
-            "LOCK_NEVER_PROMOTED has the application_name of {unclear}. Name a receiver by its \
-             slot if it has one, and otherwise by a name that no standby shares"
-        ));
-    }
+    let naming = check_names(look, exempt);
+    sentences.extend(naming.clone());
     sentences.push(format!(
         "This was judged as the role {}, with {exempt}; use your service's URL and variable",
         look.role
     ));
     let text = sentences.join(". ");
-    if obstacle.is_some() || hidden.is_some() || unclear.is_some() {
+    if obstacle.is_some() || hidden.is_some() || naming.is_some() {
         problem(text)
     } else {
         Ok(text)
     }
+}
+
+/// A name that misses its read replica lets that replica confirm in place of a real standby.
+fn check_names(look: &Look, exempt: &NeverPromoted) -> Option<String> {
+    if let Some(unclear) = list(look, |it| exempt.is_unclear(it)) {
+        return Some(format!(
+            "LOCK_NEVER_PROMOTED has the application_name of {unclear}. Remove that name. Then \
+             name only the receivers that no failover promotes: by their slot, or without one, by \
+             an application_name that no standby shares"
+        ));
+    }
+    let unmatched = exempt.list_unmatched(look).join(", ");
+    let standbys = look.receivers.iter().filter(|it| exempt.counts(it));
+    (!unmatched.is_empty() && standbys.count() > 1).then(|| {
+        format!(
+            "LOCK_NEVER_PROMOTED has {unmatched}, but this role sees no such slot or receiver. If \
+             you meant a read replica that is connected, it still confirms in place of a standby, \
+             so give its slot"
+        )
+    })
 }
 
 fn describe_stop(obstacle: Obstacle<'_>, look: &Look) -> String {

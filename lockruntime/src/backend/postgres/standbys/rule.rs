@@ -24,8 +24,6 @@ use crate::net::lock_url::unquoted;
 const BACKUPS: [&str; 4] = ["pg_basebackup", "pg_receivewal", "barman", "pghoard"];
 /// For how long an unused slot counts. It outlasts a primary that is cut off but still commits.
 const LONGEST_ABSENCE: Duration = Duration::from_mins(5);
-/// The `application_name` of each standby that has no `cluster_name`.
-const DEFAULT_NAME: &str = "walreceiver";
 
 /// The names and slots of the receivers that no failover promotes.
 #[derive(Debug, Default)]
@@ -63,8 +61,18 @@ impl NeverPromoted {
 
     /// Whether the user has named this receiver in a way that exempts nothing, or maybe too much.
     pub(in crate::backend::postgres) fn is_unclear(&self, receiver: &Receiver) -> bool {
-        let is_shared = receiver.label() == DEFAULT_NAME;
+        let is_shared = is_default_name(receiver.label());
         !self.is_all() && self.has_name_of(receiver) && (is_shared || self.counts(receiver))
+    }
+
+    /// The names that no receiver or slot has, as far as the role can see.
+    pub(in crate::backend::postgres) fn list_unmatched(&self, look: &Look) -> Vec<&str> {
+        let is_known = |name: &str| {
+            let mut known = (look.receivers.iter()).flat_map(|it| it.name.iter().chain(&it.slot));
+            name == "*" || known.any(|it| it.eq_ignore_ascii_case(name))
+        };
+        let names = self.0.iter().map(String::as_str);
+        names.filter(|name| !is_known(name)).collect()
     }
 
     /// Whether the slot of this receiver would count while it is away.
@@ -110,6 +118,11 @@ impl Receiver {
         let name = self.name.as_deref();
         self.process.is_some() && name.is_none_or(|name| is_listed(listed, name))
     }
+}
+
+/// Whether all standbys get this `application_name` by default, from PostgreSQL or from Debian.
+fn is_default_name(name: &str) -> bool {
+    name == "walreceiver" || name.ends_with("/main")
 }
 
 fn is_listed(list: &[String], name: &str) -> bool {
@@ -180,7 +193,7 @@ impl Obstacle<'_> {
         };
         // Standbys often share a default name, which would then exempt all of them.
         let namesakes = look.receivers.iter().filter(|it| it.name == standby.name);
-        let has_own_name = namesakes.count() == 1 && label != DEFAULT_NAME;
+        let has_own_name = namesakes.count() == 1 && !is_default_name(label);
         let exemption = if standby.keeps_slot || has_own_name {
             format!("add {label}")
         } else {
@@ -333,6 +346,7 @@ mod tests {
             ("a", "a,a_slot", false),
             ("a slotless", "a", false),
             ("walreceiver slotless", "walreceiver", true),
+            ("18/main slotless", "18/main", true),
             ("walreceiver slotless", "*", false),
             ("walreceiver slotless", "", false),
         ] {
