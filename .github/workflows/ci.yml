@@ -15,7 +15,7 @@ permissions:
   contents: read
 
 jobs:
-  # Together, these jobs do what .ci/run does.
+  # Together, these jobs do what .ci/run does, and run the groups that it leaves out.
   tests:
     name: ${{ matrix.command }}
     runs-on: ubuntu-latest
