@@ -54,6 +54,8 @@ on_each_driver! {
         let (done, ()) = tokio::join!(request(&bank, &checked, &bank.db), pause);
         let done = done.unwrap();
 
+        // Without its copy, as from an older release, only the database can answer the retry.
+        assert!(checked.forget_result(&bank.key).await.unwrap());
         replica.pause();
         let replayed = timing::soon("it replays", request(&bank, &checked, &bank.db)).await;
         assert_eq!(replayed.unwrap().value, done.value);

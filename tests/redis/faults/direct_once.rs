@@ -433,10 +433,16 @@ async fn a_grant_gives_way_to_a_result_that_came_while_it_was_under_way() {
 
 #[tokio::test]
 async fn a_pass_does_not_cover_a_direct_grant_of_the_server_before() {
+    assert_old_grant_is_repeated(OnInterrupted::Refuse).await;
+    // This call doesn't look for its mark, so only the connection can notice the change.
+    assert_old_grant_is_repeated(OnInterrupted::Run).await;
+}
+
+async fn assert_old_grant_is_repeated(on_interrupted: OnInterrupted) {
     let durable = RedisServer::start_durable();
     let site = Site::with(|builder| builder.check_durability(true)).await;
     let once = site.locks.lock(KEY).once(DAY);
-    let mut payment = Box::pin(once.on_interrupted(OnInterrupted::Refuse).run(async {
+    let mut payment = Box::pin(once.on_interrupted(on_interrupted).run(async {
         let is_marked = durable.raw().has(&(wire::queue(KEY) + ":m"));
         Ok::<_, ()>(is_marked)
     }));

@@ -1,11 +1,16 @@
 //! A payment whose mark becomes safe after a shutdown has begun doesn't start.
 
 use std::assert_matches;
+use std::time::Duration;
 
 use lockruntime::{LockError, LockManager};
 use tests::timing;
 
 use super::{Bank, LONG, Site, manager};
+
+/// The drain takes a quarter of this. It has to end within the 5 s after which a waiting payment
+/// takes a new ticket, because that ticket would already know of the shutdown.
+const BUDGET: Duration = Duration::from_secs(16);
 
 /// Runs `handler` under the `serve` of `locks`, and lets the standby catch up after the drain.
 async fn run_past_the_drain<T>(
@@ -22,7 +27,7 @@ where
         stop.await;
         Ok::<_, ()>(())
     };
-    let served = locks.serve(site.await_marks(1), LONG, server);
+    let served = locks.serve(site.await_marks(1), BUDGET, server);
     let catch_up = async {
         locks.shutdown_requested().await;
         let is_closed = || async {
