@@ -58,3 +58,21 @@ async fn the_cause_is_also_named_if_the_trial_of_a_proxy_gets_no_connection() {
     raw.run::<()>(&["CONFIG", "SET", "requirepass", "second"]);
     await_cause(&locks, "password").await;
 }
+
+/// A verdict would also fail the calls that a slow network gives more time.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_reply_that_is_late_on_the_second_connection_is_no_verdict() {
+    let server = RedisServer::start_durable();
+    let proxy = Proxy::before(&server.address());
+    let locks = manager(&server.url_at(&proxy.address()));
+    locks.health().await.unwrap();
+    let _silence = proxy.swallow_requests(|request| request.is("CONFIG"));
+    // The check's first request times out between these calls.
+    for _ in 0..2 {
+        let text = format!("{:#}", assert_not_started(&locks, 1).await);
+        assert!(text.contains("hasn't yet answered"), "{text}");
+    }
+    proxy.heal();
+    let pays = || async { locks.scope(pay(1)).await.is_ok() };
+    timing::until_async("the same manager pays", pays).await;
+}

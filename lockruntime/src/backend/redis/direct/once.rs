@@ -7,7 +7,7 @@
 //! 2. A store only writes while its ticket holds the lock, so a delayed one can't undo a `forget`.
 //!    It also serves the waiters, who would otherwise depend on this runtime.
 //! 3. A reply only counts while the watchdog has the connection that this one was compared with,
-//!    because the verdict on durability is about that connection's server.
+//!    because the server of a later one may lack the lock and its mark.
 //! 4. A confirmed store is remembered, so that it is repeated after a failover.
 //! 5. After any error, the watchdog repeats the request, and reports what its own reply says. An
 //!    acquire request that the server has refused has left no mark, because `once/acquire_fast.lua`

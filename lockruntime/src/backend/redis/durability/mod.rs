@@ -125,6 +125,8 @@ impl<'a> Looks<'a> {
         self.side_failure = None;
         match answer {
             Ok(fsync) => self.fsync = Some((fsync, now)),
+            // On a slow network, a call may have more time than this request.
+            Err(error) if error.kind() == BackendErrorKind::Timeout => {}
             Err(error) if is_overdue => self.side_failure = Some(explain_side_failure(&error)),
             Err(_) => {}
         }
