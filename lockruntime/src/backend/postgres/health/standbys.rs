@@ -128,8 +128,8 @@ fn check_names(look: &Look, exempt: &NeverPromoted) -> Option<String> {
     (!unmatched.is_empty() && standbys.count() > 1).then(|| {
         format!(
             "LOCK_NEVER_PROMOTED has {unmatched}, but this role sees no such slot or receiver. If \
-             you meant a read replica that is connected, it still confirms in place of a standby, \
-             so give its slot"
+             you meant a read replica that is connected, it still counts as a standby, and can \
+             confirm in place of a real one. Give its slot, or without one, its application_name"
         )
     })
 }

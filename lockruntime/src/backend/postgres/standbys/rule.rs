@@ -120,9 +120,11 @@ impl Receiver {
     }
 }
 
-/// Whether all standbys get this `application_name` by default, from PostgreSQL or from Debian.
+/// Whether all standbys get this `application_name` by default: from PostgreSQL, or as Debian's
+/// `version/cluster`.
 fn is_default_name(name: &str) -> bool {
-    name == "walreceiver" || name.ends_with("/main")
+    let version = name.split_once('/').map(|(version, _)| version);
+    name == "walreceiver" || version.is_some_and(|it| it.parse::<u8>().is_ok())
 }
 
 fn is_listed(list: &[String], name: &str) -> bool {
@@ -346,7 +348,7 @@ mod tests {
             ("a", "a,a_slot", false),
             ("a slotless", "a", false),
             ("walreceiver slotless", "walreceiver", true),
-            ("18/main slotless", "18/main", true),
+            ("18/prod slotless", "18/prod", true),
             ("walreceiver slotless", "*", false),
             ("walreceiver slotless", "", false),
         ] {
