@@ -10,6 +10,12 @@ const GUARANTEES: &str = include_str!("../../../lockruntime/src/docs/guarantees.
 const LIST: &str = "../tests/deep/README.md";
 
 static TEST_FILES: LazyLock<Vec<PathBuf>> = LazyLock::new(|| files_in(in_crate("../tests"), "rs"));
+static MUTANTS: LazyLock<String> = LazyLock::new(|| {
+    let files = fs::read_dir(in_crate("../tests/deep/mutants/bugs")).unwrap();
+    files
+        .map(|file| fs::read_to_string(file.unwrap().path()).unwrap() + "\n")
+        .collect()
+});
 
 /// Returns the rows of the page's tables, and the section that states its promise in prose.
 fn guarantees(page: &str) -> Vec<&str> {
@@ -35,8 +41,12 @@ pub(super) fn test_exists(test: &str) -> bool {
 }
 
 pub(super) fn mutant_runs(mutant: &str, test: &str) -> bool {
-    read(&format!("../tests/deep/mutants/bugs/{mutant}"))
+    let heading = format!("bug {mutant}");
+    MUTANTS
         .lines()
+        .skip_while(|line| *line != heading)
+        .skip(1)
+        .take_while(|line| !line.starts_with("bug "))
         .any(|line| line.starts_with("test ") && line.split(' ').nth(2) == Some(test))
 }
 
