@@ -68,7 +68,7 @@ impl<D: Driver> Database<D> {
     /// `transaction` find them. Defaults to `false`.
     ///
     /// Turn it on while you
-    /// [add `transaction` to a running service](crate::guide::within#adding-it-to-a-running-service).
+    /// [add `transaction` to a running service](crate::guide::key_changes#adding-or-removing-transaction).
     ///
     /// With `on_interrupted = "refuse"`, a success is copied even without this setting, so that a
     /// failover of your database can't make it pay twice. That doesn't apply to a function that has

@@ -44,9 +44,11 @@ fn the_page_shows_the_code_of_the_example() {
     let page = include_str!("../../../lockruntime/src/docs/guide/pending.md");
     let code = include_str!("../../../examples/pending/payments.rs");
     for (fence, file) in [("```sql", SCHEMA), ("```rust,ignore", code)] {
-        let (_, rest) = page.split_once(fence).unwrap();
-        let (block, _) = rest.split_once("```").unwrap();
-        assert!(file.contains(block), "{block}");
+        assert!(page.contains(fence), "{fence}");
+        for rest in page.split(fence).skip(1) {
+            let (block, _) = rest.split_once("```").unwrap();
+            assert!(file.contains(block), "{block}");
+        }
     }
 }
 
