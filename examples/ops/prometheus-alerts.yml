@@ -1,4 +1,4 @@
-# Alert rules for the metrics of lockruntime (feature `metrics-0_25`). For Prometheus: rule_files: [prometheus-alerts.yml]
+# Alert rules for the metrics of lockruntime (feature `metrics`). For Prometheus: rule_files: [prometheus-alerts.yml]
 # A counter only exists after its first event, and `increase` ignores that event. So a rule for single events has three lines:
 #   1. The counter is new, or has changed. This looks back an hour further, because a failed scrape also makes a counter vanish.
 #   2. A successful scrape didn't have the counter, so a restarted process has counted to the same value again.
@@ -24,7 +24,7 @@ groups:
         annotations:
           summary: A lock on {{ $labels.template }} was lost
           description: "The reason is {{ $labels.reason }}. lease_over: the backend was unreachable or the process was paused. taken: the lock was deleted, evicted or released by an operator, or the backend lost its data. shut_down: a shutdown ran out of time. Check what the function had already done."
-          runbook: lockruntime/src/docs/operating.md#a-function-was-cancelled
+          runbook: lockruntime/src/docs/operating.md#locklost
       # It fires after one minute, unless the server is in a quorum that still has a majority. The second half keeps it
       # firing for 4 minutes after the outage, so that it survives a restart of your instances, and still inhibits
       # LockCallsFail until that has resolved.
@@ -44,7 +44,7 @@ groups:
         annotations:
           summary: The lock backend at {{ $labels.address }} is unreachable or refuses writes
           description: "Locks that need this server can't be acquired or renewed. If it is in a quorum, that has lost its majority. Run lockctl doctor. This alert ends 4 minutes after the outage."
-          runbook: lockruntime/src/docs/operating.md#calls-fail-for-all-keys
+          runbook: lockruntime/src/docs/operating.md#lockstoragedown
       # It fires after 5 minutes, so that you can restart a master.
       - alert: LockServerDown
         expr: |
@@ -57,7 +57,7 @@ groups:
         annotations:
           summary: The quorum master at {{ $labels.address }} is unreachable or refuses writes
           description: "Locks still work, because a majority of the masters is up. Run lockctl doctor, and restore this master before another fails."
-          runbook: lockruntime/src/docs/operating.md#calls-fail-for-all-keys
+          runbook: lockruntime/src/docs/operating.md#lockserverdown
       # It fires 6 minutes after the first failure, if failures have gone on for over 3 minutes, at most 3 minutes apart.
       # So one call a minute is enough, and one short failover isn't. An outage of 4 minutes fires it after its end.
       # The first line also remembers the failures of a process that has just ended.
@@ -73,8 +73,8 @@ groups:
           severity: critical
         annotations:
           summary: Locked calls of {{ $labels.job }} keep failing because of their backend
-          description: "The service's warnings and errors name the cause. Run lockctl doctor. If it says 'has lost its data', payments have stopped until you bring the results back, and run lockctl resume."
-          runbook: lockruntime/src/docs/operating.md#calls-fail-for-all-keys
+          description: "The service's warnings and errors name the cause. Run lockctl doctor. If Redis isn't declared, it may have lost its data, so follow the runbook before you run lockctl init. If payments are paused, they wait for a standby."
+          runbook: lockruntime/src/docs/operating.md#lockcallsfail
       # It fires 5 minutes after the first failures, even if they have only gone on for a few scrapes.
       - alert: LockRenewalsFail
         expr: sum by (namespace, job, template) (rate(lockruntime_renewals_total{result="failed"}[5m])) > 0
@@ -84,7 +84,7 @@ groups:
         annotations:
           summary: Lease renewals for {{ $labels.template }} are failing
           description: "Renewals are failing or timing out. A lock is lost if none succeeds before its lease expires. Run lockctl doctor."
-          runbook: lockruntime/src/docs/operating.md#calls-fail-for-all-keys
+          runbook: lockruntime/src/docs/operating.md#lockrenewalsfail
       # It fires while the gauge counts a stuck hold or wait, and 2 minutes longer, in case a scrape fails. A long queue
       # has no gauge, so its events fire it for 10 minutes.
       - alert: LockStuck
@@ -102,7 +102,7 @@ groups:
         annotations:
           summary: A lock on {{ $labels.template }} may be stuck ({{ $labels.what }})
           description: "A call has held or waited for the lock for longer than warn_after, a job's run has outlasted that and its period, or the queue is longer than warn_queue. Run lockctl ls to find the holder, and lockctl show KEY to see why calls are waiting. If the log says 'possible deadlock', follow operating.md#two-keys-stay-locked."
-          runbook: lockruntime/src/docs/operating.md#calls-for-one-key-time-out
+          runbook: lockruntime/src/docs/operating.md#lockstuck
       # It fires after 10 minutes with over 30 such calls in the last 5, so they must go on for at least 5 minutes.
       # Without a `wait`, it is the client that gives up, which only counts as a withdrawal.
       - alert: LockWaitsTimeOut
@@ -115,7 +115,7 @@ groups:
         annotations:
           summary: Calls are timing out or giving up waiting for {{ $labels.template }}
           description: "The lock may be held for too long, its key may be too coarse, or the backend may be slow. Run lockctl ls to find the key, and lockctl show KEY. If lockctl doctor shows a long round trip, follow operating.md#the-backend-is-slow."
-          runbook: lockruntime/src/docs/operating.md#calls-for-one-key-time-out
+          runbook: lockruntime/src/docs/operating.md#lockwaitstimeout
       - alert: LockHoldsReachTheirCap
         expr: |
           sum by (namespace, job, template) (
@@ -128,7 +128,7 @@ groups:
         annotations:
           summary: A function holding {{ $labels.template }} reached its maximum hold time
           description: "It exceeded max_hold, its job's limit, or its lease with watchdog = false. Check what it had already done."
-          runbook: lockruntime/src/docs/operating.md#a-function-was-cancelled
+          runbook: lockruntime/src/docs/operating.md#lockholdsreachtheircap
       # This leaves out the periods of jobs, which run again by themselves. A killed process counts nothing, and one whose
       # shutdown cancels a function usually exits before the next scrape, so only the next rule and MarksAreLeft find those.
       - alert: LockOutcomeUnknown
@@ -143,7 +143,7 @@ groups:
         annotations:
           summary: A call for {{ $labels.template }} ended with an unknown outcome
           description: "The cause is {{ $labels.cause }}. error: it failed after start_effect. dropped: its caller dropped it. stopped: it panicked, lost its lock or ran out of time. Run lockctl ls --interrupted, wait for late requests, find out whether each effect has happened, and record that with lockctl resolve. The marks outlast this alert."
-          runbook: lockruntime/src/docs/operating.md#a-payment-with-an-unknown-outcome
+          runbook: lockruntime/src/docs/operating.md#lockoutcomeunknown
       - alert: LockRetryRefused
         expr: |
           sum by (namespace, job, template) (
@@ -156,7 +156,7 @@ groups:
         annotations:
           summary: Retries for {{ $labels.template }} are refused, because an earlier outcome is unknown
           description: "They stay refused until somebody decides, or until the mark expires and a retry runs again. Run lockctl ls --interrupted, wait for late requests, find out whether each effect has happened, and record that with lockctl resolve. The marks outlast this alert."
-          runbook: lockruntime/src/docs/operating.md#a-payment-with-an-unknown-outcome
+          runbook: lockruntime/src/docs/operating.md#lockretryrefused
       # Some clients always reuse keys, so this compares the share of mismatches among all retries with that of the week before.
       - record: lock:mismatches:count6h
         expr: |
@@ -180,7 +180,7 @@ groups:
         annotations:
           summary: Retries for {{ $labels.template }} no longer match their stored results
           description: "They get OtherRequest or NoResult. If this started with a deploy, that has probably changed a fingerprint, a result's type or a function's name. Stop the rollout. Don't forget these results, and don't let clients retry with new keys, because both pay again."
-          runbook: lockruntime/src/docs/operating.md#retries-are-refused
+          runbook: lockruntime/src/docs/operating.md#retriesstoppedmatching
   # A job or a leader whose gauges vanish counts as removed while any target of its service is up, and otherwise as down, for a week.
   - name: background
     rules:
@@ -202,7 +202,7 @@ groups:
         annotations:
           summary: The job {{ $labels.template }} is missing a period
           description: "No instance has finished a run in the first three quarters of a period, or a new job hasn't finished its first run. Check that the workers are up, and search their logs for the job's key. If a healthy run just takes that long, raise this rule's threshold."
-          runbook: lockruntime/src/docs/operating.md#a-job-misses-a-period
+          runbook: lockruntime/src/docs/operating.md#jobmissedaperiod
       # The reconciling job of guide/once.md sets both gauges on the instance that ran it. The other instances keep their older counts,
       # so this takes the count with the newest timestamp. It looks back a week, because that instance may have restarted or gone since.
       # A run misses a mark while a retry holds its key, so the highest count of 10 minutes decides. Keep that above several of its periods.
@@ -220,7 +220,7 @@ groups:
         annotations:
           summary: The reconciling job of {{ $labels.job }} has left up to {{ $value }} marks
           description: "Their outcomes are unknown, and once a mark expires, a retry pays again. Run lockctl ls --interrupted, and resolve each mark. This alert ends when the job has counted no marks for 10 minutes, which also happens if they expire unresolved."
-          runbook: lockruntime/src/docs/operating.md#a-payment-with-an-unknown-outcome
+          runbook: lockruntime/src/docs/operating.md#marksareleft
       # This also fires if all instances have resigned, and for the followers' job if two Prometheus jobs share an election. In that case,
       # remove `job` from this rule.
       - alert: NoLeader
@@ -235,7 +235,7 @@ groups:
         annotations:
           summary: No instance leads {{ $labels.template }}
           description: "The instances are down, can't get the lock, were refused at their start, or end each term at once. Search their logs for the key, and run lockctl doctor."
-          runbook: lockruntime/src/docs/operating.md#no-leader-is-working
+          runbook: lockruntime/src/docs/operating.md#noleader
       # Instances that lock in different places each elect a leader, and none of them can notice that. It fires after 3 minutes.
       # A leader only counts if it has led 2 minutes ago and has been scraped since. That lets a handover pass, even if your
       # Prometheus has no staleness markers, and shows a stopped leader for another 5 minutes. Scrape at least once a
@@ -253,7 +253,7 @@ groups:
         annotations:
           summary: Several instances lead {{ $labels.template }}
           description: "They probably don't share their locks, so any of their calls can overlap. They reach different servers, or have another app or env."
-          runbook: lockruntime/src/docs/operating.md#two-instances-lead
+          runbook: lockruntime/src/docs/operating.md#twoleaders
       # A term that returns Ok is no failure, and NoLeader misses short terms. It fires after 15 minutes with over 30 terms
       # in the last 10, so terms must keep ending for at least 5 minutes, which lets a rolling deploy pass.
       - alert: LeaderKeepsChanging
@@ -266,7 +266,7 @@ groups:
         annotations:
           summary: The terms of the leader {{ $labels.template }} keep ending
           description: "It has had over 30 terms in 10 minutes. Its function probably returns early, for example because its feed has closed. Search the logs for its key."
-          runbook: lockruntime/src/docs/operating.md#no-leader-is-working
+          runbook: lockruntime/src/docs/operating.md#leaderkeepschanging
       # Only a leader with `run` has steps. Keep the 300 s above its longest step. They end at the last scrape, because
       # without staleness markers, a leader that has stopped would seem to hang.
       - alert: LeaderStepHangs
@@ -279,7 +279,7 @@ groups:
         annotations:
           summary: The leader of {{ $labels.template }} has stopped finishing its steps
           description: "Its step hangs, and either has no timeout or blocks its thread, so no other instance takes over. Restart {{ $labels.instance }}."
-          runbook: lockruntime/src/docs/operating.md#no-leader-is-working
+          runbook: lockruntime/src/docs/operating.md#leaderstephangs
       # It fires 20 minutes after the first failure, if failures have gone on for over 10 minutes, at most 10 minutes apart.
       # JobMissedAPeriod finds a job that backs off for longer.
       - alert: BackgroundWorkKeepsFailing
@@ -295,4 +295,4 @@ groups:
         annotations:
           summary: The job or leader {{ $labels.template }} keeps failing
           description: "Its runs, steps or terms return errors, panic or are cancelled. Search the logs for its key."
-          runbook: lockruntime/src/docs/operating.md#no-leader-is-working
+          runbook: lockruntime/src/docs/operating.md#backgroundworkkeepsfailing

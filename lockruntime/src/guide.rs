@@ -14,6 +14,21 @@
 //!
 //! Only open the other pages when you need them.
 //!
+//! # Questions
+//!
+//! | Question | Answer |
+//! |---|---|
+//! | Why did my function run twice? | A lock only makes calls take turns, so [add `once`](self::payments#charge-once). With `once`, see [a second run](self::guarantees#a-second-run-with-once) |
+//! | Does the lock expire if my function is slow, or my process crashes? | [The lease](self::choosing#the-lease) |
+//! | How do I give up instead of waiting, like `tryLock`? | [Queue, reject or skip](self::service#queue-reject-or-skip) |
+//! | Can two instances ever hold the same lock? | [What is not guaranteed](self::guarantees#what-is-not-guaranteed) |
+//! | Is the lock reentrant, and can it deadlock? | [Nested calls](self::guarantees#nested-calls) and [several keys](self::guarantees#several-keys) |
+//! | Does my database transaction go inside the lock? | [What goes inside the lock](self::service#what-goes-inside-the-lock) |
+//! | What happens while the backend is down, or fails over? | [What a failure does](self::guarantees#what-a-failure-does) |
+//! | Why does my first payment on Redis fail? | [Declaring a server](self::redis#durability) |
+//! | Why does every retry get a 409? | [A payment with an unknown outcome](self::operating#a-payment-with-an-unknown-outcome) |
+//! | Who holds this lock, and how do I force it open? | [Looking at a lock](self::operating#looking-at-a-lock) |
+//!
 //! # Tasks
 //!
 //! - [Recipes](self::recipes): a cache, a token refresh, a migration, a semaphore, readers and
@@ -30,8 +45,8 @@
 //!
 //! # Operations
 //!
-//! - [Runbook](self::operating): `lockctl`, and what to do about an alert or a log line
-//! - [Recovery](self::recovery): moving or restoring a backend, and bringing results back
+//! - [Runbook](self::operating): what to do about each alert, and `lockctl`
+//! - [Recovery](self::recovery): an empty Redis, a restored PostgreSQL, a move, and two masters
 //! - [Metrics, alerts and events](self::monitoring): what your service reports
 //! - The backends: [PostgreSQL](self::postgres), [Redis or Valkey](self::redis), [Sentinel and
 //!   Cluster](self::failover), and [a quorum](self::quorum)
@@ -60,9 +75,11 @@
 //! | Fencing token | A number that grows with each holder, so that your database can reject an older one |
 //! | Budget | The longest time that a shutdown may take |
 //! | Replay | The stored result that `once` gives to a retry |
+//! | Payment | A call with `once` and `on_interrupted = "refuse"`, which must never run twice, whatever its work is |
 //! | Fingerprint | A hash of the data that a retry must not change, such as an amount |
 //! | Effect | A step, such as a charge, after which an error leaves a mark |
 //! | Mark | The record of an attempt whose outcome is unknown |
+//! | Declaration | The key with which an operator says that a Redis is the right one for payments |
 //! | Claim | The record in a transaction that a function has started, which its result replaces |
 //!
 //! # For contributors

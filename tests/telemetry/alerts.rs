@@ -133,7 +133,7 @@ async fn a_dead_server_only_stays_available_as_a_quorums_minority() {
     await_gauges(&quorum, &masters.servers[0], [0, 1]).await;
 }
 
-// Begin operating.md
+// Begin monitoring.md
 fn detect_split(locks: &lockruntime::LockManager) {
     let leader = locks.leader("leader:payments:prod");
     tokio::spawn(leader.run_term(|term| async move {
@@ -141,11 +141,11 @@ fn detect_split(locks: &lockruntime::LockManager) {
         Ok::<(), !>(())
     }));
 }
-// End operating.md
+// End monitoring.md
 
 #[test]
-fn the_code_of_operating_is_tested() {
-    Page::read("lockruntime/src/docs/operating.md")
+fn the_code_of_monitoring_is_tested() {
+    Page::read("lockruntime/src/docs/monitoring.md")
         .file("tests/telemetry/alerts.rs")
         .assert_same();
 }

@@ -2,10 +2,11 @@
 
 use std::fs;
 
-use super::{anchors, code_spans, files_in, in_crate, links, read, table_rows};
+use super::{anchors, files_in, in_crate, read, table_rows};
 
 const RUNBOOK: &str = include_str!("../../../lockruntime/src/docs/operating.md");
 const RULES: &str = "../examples/ops/prometheus-alerts.yml";
+const PARTS: [&str; 5] = ["Meaning", "Customers see", "Run", "Do", "It is over when"];
 
 /// Returns the library's code without its tests and comments, and with its strings on one line.
 fn read_library() -> String {
@@ -26,46 +27,54 @@ fn read_library() -> String {
     code.replace("\\\n", "")
 }
 
-/// Returns the alerts that the index lacks, or sends elsewhere than their own annotation does.
-fn find_unlisted_alerts<'a>(runbook: &str, rules: &'a str) -> Vec<&'a str> {
-    let index = table_rows(runbook, "You see");
-    let mut unlisted = Vec::new();
+/// Returns the alerts whose annotation doesn't lead to an entry of their own with all its parts.
+fn find_alerts_without_entry<'a>(runbook: &str, rules: &'a str) -> Vec<&'a str> {
+    let mut missing = Vec::new();
     for rule in rules.split("- alert: ").skip(1) {
         let name = rule.lines().next().unwrap();
-        let (_, rest) = rule.split_once("docs/operating.md").unwrap();
-        let anchor = rest.lines().next().unwrap();
-        let row = index
-            .iter()
-            .find(|row| code_spans(row[0]).any(|it| it == name));
-        if row.is_none_or(|row| links(row[1]) != [anchor]) {
-            unlisted.push(name);
+        let link = format!("docs/operating.md#{}\n", name.to_lowercase());
+        let heading = format!("\n### `{name}`\n");
+        let rest = runbook.split_once(&heading).map_or("", |(_, rest)| rest);
+        let entry = rest.lines().take_while(|line| !line.starts_with('#'));
+        let parts = entry.filter_map(|line| line.strip_prefix("- *")?.split(':').next());
+        if !rule.contains(&link) || !parts.eq(PARTS) {
+            missing.push(name);
         }
     }
-    unlisted
+    missing
 }
 
-/// Returns the words that the index quotes, but the library doesn't contain.
+/// Returns the words that the tables quote, but the library doesn't contain.
 fn find_stale_quotes(runbook: &str) -> Vec<&str> {
     let library = read_library();
-    let index = table_rows(runbook, "You see");
-    let quotes = index
+    let headings = [
+        "The log says",
+        "The line says",
+        "The response says",
+        "You see",
+    ];
+    headings
         .iter()
-        .flat_map(|row| row[0].split('"').skip(1).step_by(2));
-    quotes.filter(|quote| !library.contains(quote)).collect()
+        .flat_map(|heading| table_rows(runbook, heading))
+        .flat_map(|row| row[0].split('"').skip(1).step_by(2))
+        .filter(|quote| !library.contains(quote))
+        .collect()
 }
 
 #[test]
-fn the_index_leads_each_alert_to_its_steps() {
+fn each_alert_leads_to_an_entry_with_the_same_five_parts() {
     let rules = read(RULES);
-    assert_eq!(find_unlisted_alerts(RUNBOOK, &rules), [""; 0]);
-    let without = RUNBOOK.replacen("`LockLost`, ", "", 1);
-    assert_eq!(find_unlisted_alerts(&without, &rules), ["LockLost"]);
-    let elsewhere = RUNBOOK.replacen("(#two-instances-lead)", "(#the-backend-is-slow)", 1);
-    assert_eq!(find_unlisted_alerts(&elsewhere, &rules), ["TwoLeaders"]);
+    assert_eq!(find_alerts_without_entry(RUNBOOK, &rules), [""; 0]);
+    let without = RUNBOOK.replace("### `LockLost`", "### A lost lock");
+    assert_eq!(find_alerts_without_entry(&without, &rules), ["LockLost"]);
+    let short = RUNBOOK.replacen("- *Run:*", "-", 1);
+    assert_eq!(find_alerts_without_entry(&short, &rules), ["LockCallsFail"]);
+    let astray = rules.replace("#twoleaders", "#noleader");
+    assert_eq!(find_alerts_without_entry(RUNBOOK, &astray), ["TwoLeaders"]);
 }
 
 #[test]
-fn the_library_contains_the_words_that_the_index_quotes() {
+fn the_library_contains_the_words_that_the_tables_quote() {
     assert_eq!(find_stale_quotes(RUNBOOK), [""; 0]);
     let reworded = RUNBOOK.replace("possible deadlock", "likely deadlock");
     assert_eq!(find_stale_quotes(&reworded), ["likely deadlock"]);
