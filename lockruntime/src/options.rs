@@ -59,7 +59,8 @@ pub enum OnInterrupted {
 /// [Pay, cancel and expire](crate::guide::once#pay-cancel-and-expire) has a whole recipe.
 ///
 /// The call looks once it has its lock, which takes one more request for each key, and counts
-/// towards its `wait`. If it can't read the mark, it fails, and its function doesn't run. It leaves
+/// towards its `wait`. After the last key is locked, the lookups get at least a second, and half a
+/// second more for each further 64 keys of a list. If it can't read the mark, it fails, and its function doesn't run. It leaves
 /// no mark of its own, so it checks no durability, and waits for no replica. On a quorum, which has
 /// no marks, it returns [`LockError::Unsupported`](crate::LockError::Unsupported).
 ///
@@ -75,6 +76,13 @@ pub enum OnMark {
     /// Return [`LockError::Interrupted`](crate::LockError::Interrupted), or skip the call in skip
     /// mode. Use this for work that assumes that nothing was paid, such as cancelling an order or
     /// freeing its seat.
+    ///
+    /// A call that is nested in the key's payment is also refused while that payment has an
+    /// [effect](crate::start_effect) that it hasn't taken back, or would leave a mark for an inner
+    /// call. So a payment can't cancel its own order after a timeout, but it can after
+    /// [`did_not_happen`](crate::StartedEffect::did_not_happen). If it needs the function after a
+    /// charge that has succeeded, move the body into a function without the attribute, and call
+    /// that from both. **Never change `on_mark` for this**, because it protects the other callers.
     ///
     /// The call also fails after [Redis has lost its data](crate::guide::recovery#redis-has-lost-its-data),
     /// because the marks are then gone. On one Redis and on Sentinel, that takes a further request.

@@ -23,8 +23,8 @@ use std::task::{Context, Poll, ready};
 
 use futures_util::future::{FutureExt, join};
 
-use super::admission::{admit, check_marks};
-use super::{CallSpecs, Entered, run_to_end, several};
+use super::admission::{Granted, admit, lock_and_admit};
+use super::{CallSpecs, Entered, several};
 use crate::call::nesting::{self, ChainEntry, NewEntry};
 use crate::error::{LockError, LossReason};
 use crate::guard::{KeyHold, LockGuard};
@@ -465,18 +465,20 @@ pub(crate) async fn enter(watchdog: &Watchdog, specs: CallSpecs) -> Result<Enter
     let sharing = spec.sharing;
     let (lock, guard, permits, nested_spec) = match nesting::holder(watchdog, &spec.record) {
         Some(outer) => {
-            let looks_since = spec.on_mark.is_some().then(clock::now);
+            let since = spec.on_mark.is_some().then(clock::now);
             let (permit, key) = outer.enter(&spec, &[]).await?;
             let lock = crate::guard::HeldLock::new(key, watchdog.downgrade());
-            if let Some(since) = looks_since {
-                Box::pin(check_marks(watchdog, &lock, &spec, since)).await?;
-            }
-            run_to_end::note_lock(watchdog);
+            let granted = Granted::Nested {
+                lock: &lock,
+                spec: &spec,
+                since,
+            };
+            admit(watchdog, &mut None, granted).await?;
             (lock, None, vec![permit], Some(spec))
         }
         None => {
             spec.stoppable = true;
-            let guard = admit(watchdog, spec).await?;
+            let guard = lock_and_admit(watchdog, spec).await?;
             (guard.held_lock(), Some(guard), Vec::new(), None)
         }
     };

@@ -11,25 +11,24 @@
 
 use std::collections::{HashMap, HashSet};
 use std::future::poll_fn;
-use std::iter;
 use std::pin::pin;
 use std::task::Poll;
 use std::time::Duration;
+use std::{iter, mem};
 
-use futures_util::future::{self, Either, FutureExt, join_all};
+use futures_util::future::{FutureExt, join_all};
 use futures_util::stream::{FuturesUnordered, StreamExt};
 
-use crate::acquisition::{CallSpec, Input};
+use crate::acquisition::CallSpec;
 use crate::backend::BoxFuture;
-use crate::call::admission::{self, lock_key};
+use crate::call::Entered;
+use crate::call::admission::{Granted, ListLeases, admit, lock_key};
 use crate::call::nesting::{self, ChainEntry, NestedPermit, NewEntry};
-use crate::call::{Entered, run_to_end};
-use crate::error::{BackendError, BackendErrorKind, LockError};
+use crate::error::LockError;
 use crate::guard::{HeldLock, KeyHold, LockGuard};
 use crate::key::LockKey;
 use crate::options::{Mode, Sharing};
-use crate::os::clock::{self, Moment};
-use crate::timing::Timing;
+use crate::os::clock;
 use crate::watchdog::Watchdog;
 
 /// How many keys one call can name.
@@ -112,65 +111,59 @@ impl Taken {
     }
 }
 
-/// The leases of a call with `watchdog = false`. The call renews them itself while it waits for more keys.
-struct Unrenewed {
-    lease: Duration,
-    /// The latest renewal, or the start of the call. Many short waits can add up to a lease.
-    since: Moment,
-}
-
 /// Locks all keys for a function.
 pub(crate) async fn enter(watchdog: &Watchdog, several: Several) -> Result<Entered, LockError> {
-    let (named, sharing) = (several.named.clone(), several.sharing);
-    let Taken {
-        own,
-        permits,
-        nested_spec,
-        keys,
-        ..
-    } = take(watchdog, several, true).await?;
-    let lock = arrange(&named, &keys, watchdog);
+    let sharing = several.sharing;
+    let (lock, guard, taken) = lock_and_admit(watchdog, several, true).await?;
     Ok(Entered {
-        chain: ChainEntry::begin(&lock, keys, watchdog, sharing),
-        guard: LockGuard::joined(own),
-        permits,
-        nested_spec,
+        chain: ChainEntry::begin(&lock, taken.keys, watchdog, sharing),
+        guard,
+        permits: taken.permits,
+        nested_spec: taken.nested_spec,
     })
 }
 
 /// Locks all keys for a guard.
 pub(crate) async fn acquire(watchdog: &Watchdog, several: Several) -> Result<LockGuard, LockError> {
-    let named = several.named.clone();
-    let Taken { own, keys, .. } = take(watchdog, several, false).await?;
-    let lock = arrange(&named, &keys, watchdog);
-    let guard = LockGuard::joined(own)
-        .expect("a guard takes all its keys itself, and there is one at least");
+    let (lock, guard, _) = lock_and_admit(watchdog, several, false).await?;
+    let guard = guard.expect("a guard takes all its keys itself, and there is one at least");
     Ok(guard.arranged(lock))
+}
+
+/// Returns the lock of all keys, and one guard for those that no caller holds.
+async fn lock_and_admit(
+    watchdog: &Watchdog,
+    several: Several,
+    runs_function: bool,
+) -> Result<(HeldLock, Option<LockGuard>, Taken), LockError> {
+    let mut leases = ListLeases::start(several.specs.first().expect("there is a key"));
+    let mut taken = take(watchdog, several.specs, &mut leases, runs_function).await?;
+    taken.losses.clear();
+    let mut guard = LockGuard::joined(mem::take(&mut taken.own));
+    let lock = arrange(&several.named, &taken.keys, watchdog);
+    let granted = Granted::List {
+        lock: &lock,
+        nested_spec: taken.nested_spec.as_deref(),
+        leases: &mut leases,
+    };
+    admit(watchdog, &mut guard, granted).await?;
+    Ok((lock, guard, taken))
 }
 
 /// Locks the keys one after the other. Dropping the future releases those that are locked.
 async fn take(
     watchdog: &Watchdog,
-    several: Several,
+    specs: Vec<CallSpec>,
+    leases: &mut ListLeases,
     runs_function: bool,
 ) -> Result<Taken, LockError> {
-    let begin = clock::now();
-    let unrenewed = several.specs.first().filter(|spec| !spec.watchdog);
-    let mut unrenewed = unrenewed.map(|spec| Unrenewed {
-        lease: spec.lease,
-        since: begin,
-    });
-    let wait = several.specs.first().and_then(|spec| spec.wait);
-    let renewed = several.specs.first().filter(|spec| spec.watchdog);
-    let renewed_lease = renewed.map(|spec| spec.lease);
-    let with_on_mark = several.specs.first().filter(|spec| spec.on_mark.is_some());
-    let with_on_mark = with_on_mark.cloned().map(Box::new);
+    let ListLeases { began, wait, .. } = *leases;
     let mut taken = Taken::default();
-    let mut specs = several.specs.into_iter().peekable();
+    let mut specs = specs.into_iter().peekable();
     while let Some(mut spec) = specs.next() {
         // all keys share one `wait`
         let left = wait.map(|wait| {
-            let left = (begin + wait).since(clock::now());
+            let left = (began + wait).since(clock::now());
             // when the wait is over, there is one more attempt, with the timeout of a normal request
             if left < ONE_TRY { Duration::ZERO } else { left }
         });
@@ -181,13 +174,7 @@ async fn take(
         if let Some(outer) = outer {
             let entered = if runs_function {
                 let turn = outer.enter(&spec, &taken.permits);
-                next(
-                    watchdog,
-                    turn,
-                    (&taken.own, &mut taken.losses),
-                    unrenewed.as_mut(),
-                )
-                .await
+                next(watchdog, turn, (&taken.own, &mut taken.losses), leases).await
             } else {
                 Err(spec.self_deadlock(outer.sharing))
             };
@@ -221,67 +208,12 @@ async fn take(
         });
         let acquiring = join_all(each).map(Ok);
         let held = (&*taken.own, &mut taken.losses);
-        let added = next(watchdog, acquiring, held, unrenewed.as_mut()).await;
+        let added = next(watchdog, acquiring, held, leases).await;
         if let Err(error) = added.and_then(|locks| taken.add(locks)) {
             return Err(give_up(taken, error, wait).await);
         }
     }
-    taken.losses.clear();
-    taken.own = LockGuard::joined(taken.own).into_iter().collect();
-    if let Some(spec) = with_on_mark {
-        let keys = taken.keys.iter().map(|new| new.key.clone()).collect();
-        let lock = HeldLock::of_keys(keys, watchdog.downgrade());
-        if let Err(error) = Box::pin(admission::check_marks(watchdog, &lock, &spec, begin)).await {
-            return Err(give_up(taken, error, wait).await);
-        }
-    }
-    if let Some(guard) = taken.own.first() {
-        // so that the function starts with a full lease for each key
-        if let Some(Unrenewed { lease, .. }) = unrenewed
-            && clock::now().since(begin) > lease / 10
-            && let Err(error) = guard.extend(lease).await
-        {
-            return Err(give_up(taken, error, wait).await);
-        }
-        if let Some(lease) = renewed_lease
-            && let Err(error) = confirm_old_leases(watchdog, guard, lease, (begin, wait)).await
-        {
-            return Err(give_up(taken, error, wait).await);
-        }
-        admission::start(watchdog, guard)?;
-    } else {
-        run_to_end::note_lock(watchdog);
-    }
     Ok(taken)
-}
-
-/// Waits for a renewal if those of an earlier key have failed while the call waited for a later one
-/// (invariant 13 of `acquisition`). The call began at `begin`, and still ends with its `wait`.
-async fn confirm_old_leases(
-    watchdog: &Watchdog,
-    guard: &LockGuard,
-    lease: Duration,
-    (begin, wait): (Moment, Option<Duration>),
-) -> Result<(), LockError> {
-    let timing = watchdog.timing();
-    let oldest = timing.oldest_confirmation(lease, true);
-    let age = Timing::usable(lease).saturating_sub(guard.remaining());
-    if age.min(clock::now().since(begin)) <= oldest {
-        return Ok(());
-    }
-    let left = wait.map_or(lease, |wait| (begin + wait).since(clock::now()));
-    let limit = watchdog.sleep(left.max(timing.first_reply_timeout()));
-    match future::select(pin!(guard.extend(lease)), pin!(limit)).await {
-        Either::Left((extended, _)) => extended,
-        Either::Right(_) => {
-            let message = "timed out waiting for the backend to renew one of the call's keys";
-            let error = BackendError::new(BackendErrorKind::Timeout, message);
-            let lock = guard.held_lock();
-            let acquisition = &lock.first().acquisition;
-            acquisition.report_backend_failure(&error);
-            Err(acquisition.spec.failed(error))
-        }
-    }
 }
 
 async fn lock(watchdog: &Watchdog, spec: Box<CallSpec>) -> Result<(KeyHold, LockGuard), LockError> {
@@ -294,30 +226,10 @@ async fn next<T>(
     watchdog: &Watchdog,
     acquiring: impl Future<Output = Result<T, LockError>>,
     (held, losses): (&[LockGuard], &mut FuturesUnordered<BoxFuture<LockError>>),
-    unrenewed: Option<&mut Unrenewed>,
+    leases: &mut ListLeases,
 ) -> Result<T, LockError> {
     let mut acquiring = pin!(acquiring);
-    let mut renewing = pin!(async {
-        if let Some(Unrenewed { lease, since }) = unrenewed.filter(|_| !held.is_empty()) {
-            loop {
-                let pause = (*since + *lease / 3).since(clock::now());
-                if !pause.is_zero() {
-                    watchdog.sleep(pause).await;
-                }
-                *since = clock::now();
-                if !held.iter().all(LockGuard::is_held) {
-                    break;
-                }
-                for guard in held {
-                    watchdog.step(
-                        &guard.held_lock().first().acquisition,
-                        Input::Extended(*lease),
-                    );
-                }
-            }
-        }
-        std::future::pending::<()>().await;
-    });
+    let mut renewing = pin!(leases.renew::<()>(watchdog, held));
     poll_fn(|context| {
         if let Poll::Ready(Some(error)) = losses.poll_next_unpin(context) {
             return Poll::Ready(Err(error));
@@ -335,7 +247,7 @@ async fn give_up(taken: Taken, mut error: LockError, wait: Option<Duration>) -> 
         *waited = wait;
     }
     if let Some(guard) = LockGuard::joined(taken.own)
-        && (error.is_busy() || matches!(error, LockError::Interrupted { .. }))
+        && error.is_busy()
     {
         drop(guard.release().await);
     }

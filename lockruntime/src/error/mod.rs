@@ -15,6 +15,16 @@ pub use backend::{BackendError, BackendErrorKind};
 pub use config::ConfigError;
 pub use loss::LossReason;
 
+const EARLIER_ATTEMPT: &str = "an earlier attempt was interrupted and may have done its work. Check \
+    what that attempt did, and record the answer with lockctl resolve. For the steps, run lockctl \
+    show KEY with this service's --app and --env";
+/// Why a nested call with `on_mark = "refuse"` doesn't start. The log has it too, for skip mode.
+pub(crate) const CALLER_HAS_EFFECT: &str = "its caller on this key has started an effect and hasn't \
+    taken it back, or has run work that was interrupted. After a timeout, leave it at that, because \
+    the work may be done. After a clear refusal, call the effect's `did_not_happen()` first. To run \
+    this function after an effect that has succeeded, move its body into a function without the \
+    attribute, and call that from both. Never change its `on_mark`, which protects its other callers";
+
 /// The error returned when a call fails to acquire its lock, or loses it.
 ///
 /// Every variant contains the key and the mode of the call. If the backend has failed, its address
@@ -358,10 +368,12 @@ pub enum LockError {
     ///
     /// Check what that attempt did, and record the answer with `lockctl resolve` or
     /// [`resolve`](crate::LockManager::resolve). See [`guide::once`](crate::guide::once#after-an-interrupted-attempt).
+    ///
+    /// If `nested` is set, the attempt is that of the call's own caller. See
+    /// [`OnMark::Refuse`](crate::OnMark::Refuse).
     #[error(
-        "lock {key:?}: the function didn't run, because an earlier attempt was interrupted and \
-         may have done its work. Check what that attempt did, and record the answer with lockctl \
-         resolve. For the steps, run lockctl show KEY with this service's --app and --env"
+        "lock {key:?}: the function didn't run, because {}",
+        if *.nested { CALLER_HAS_EFFECT } else { EARLIER_ATTEMPT }
     )]
     #[non_exhaustive]
     Interrupted {
@@ -369,6 +381,8 @@ pub enum LockError {
         key: LockKey,
         /// The mode of the call.
         mode: Mode,
+        /// The call is nested in a function with `once` on this key, which may have done its work.
+        nested: bool,
     },
     /// A function on this rayon worker thread already holds the key. No request was sent.
     ///

@@ -108,6 +108,11 @@ impl LockGuard {
         &self.lock.first().acquisition.spec
     }
 
+    /// The guard's keys, without the clone that [`held_lock`](Self::held_lock) makes.
+    pub(crate) fn lock(&self) -> &HeldLock {
+        &self.lock
+    }
+
     /// The work under the lock starts: `max_hold` and `min_hold` count from now on.
     pub(crate) fn start_work(&self) {
         for key in self.lock.keys() {

@@ -664,7 +664,7 @@ impl<'a, Choice> LockRequest<'a, Choice> {
         {
             return Err(self.site.report(spec.self_deadlock(outer.sharing)));
         }
-        let acquired = admission::admit(self.manager.watchdog(), spec).await;
+        let acquired = admission::lock_and_admit(self.manager.watchdog(), spec).await;
         self.note_outcome(acquired)
     }
 

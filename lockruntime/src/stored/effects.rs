@@ -130,6 +130,13 @@ impl Effects {
 }
 
 impl OnceCall {
+    /// Whether the function, which is still running, would leave a mark if it returned an error now.
+    pub(crate) fn would_leave_mark(&self) -> bool {
+        self.effects.state.load(SeqCst) & COUNT > 0
+            || self.effects.has_unknown_inner()
+            || self.interrupted_inside.load(SeqCst)
+    }
+
     /// Whether the function, which has returned, has declared that it did nothing. If in doubt,
     /// this says no, because a yes lets a retry run the function again.
     pub(crate) fn has_done_nothing(&self) -> bool {

@@ -11,4 +11,6 @@ pub(crate) enum CutOff {
     LeftMark,
     /// It runs again after such an attempt.
     RunsAgain,
+    /// It has `on_mark = "refuse"`, and its caller's attempt on the key may have done its work.
+    RefusedInAttempt,
 }

@@ -4,7 +4,7 @@
 use std::panic::Location;
 
 use super::{BackgroundEvent, CutOff, Event, NestedWait, Subject, log_line};
-use crate::error::{BackendError, BackendErrorKind, LockError};
+use crate::error::{BackendError, BackendErrorKind, CALLER_HAS_EFFECT, LockError};
 use crate::key::LockKey;
 use crate::token::FencingToken;
 
@@ -104,6 +104,12 @@ pub(super) fn cut_off(what: CutOff, lock: Subject<'_>, function: &str) {
              unknown and its key stays marked; see `lockctl ls --interrupted`"
         ),
         CutOff::RunsAgain => log!(warn, lock, function, "{RUNS_AGAIN}"),
+        CutOff::RefusedInAttempt => log!(
+            warn,
+            lock,
+            function,
+            "nested call with `on_mark` didn't run, because {CALLER_HAS_EFFECT}"
+        ),
     }
 }
 

@@ -153,6 +153,7 @@ pub(super) mod tests {
         let shown_in_responses = LockError::Interrupted {
             key: key.redact(Redact::NOTHING.in_problems(), "boleto:<id>"),
             mode: Mode::Queue,
+            nested: false,
         };
         for error in every_form().iter().chain([&shown_in_responses]) {
             let problem = LockProblem::from(error);

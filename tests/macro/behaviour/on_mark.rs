@@ -14,7 +14,10 @@ use lockruntime::backend::{
     Replies, Snapshot, WithdrawRequest, Withdrawn,
 };
 use lockruntime::testing::TestLocks;
-use lockruntime::{LockError, LockManager, OnMark, Resolution, Resolved, distributed_lock, key};
+use lockruntime::{
+    LockError, LockManager, OnInterrupted, OnMark, Resolution, Resolved, distributed_lock, key,
+    start_effect,
+};
 use tests::{logs, timing};
 use tokio::time::{Instant, sleep};
 
@@ -139,6 +142,109 @@ fn the_running_attempt_of_a_caller_is_no_mark() {
     alone(|_| async { decline(1).await.unwrap() });
 }
 
+/// Runs `nested` in an attempt to pay order 1, which then fails.
+async fn inside_payment<T>(locks: &LockManager, nested: impl Future<Output = T>) -> T {
+    let order = locks.lock("order:1").once(Duration::MAX);
+    let attempt = async { Err::<(), _>(nested.await) };
+    let payment = order.on_interrupted(OnInterrupted::Run).run(attempt);
+    payment.await.unwrap().err().unwrap()
+}
+
+#[test]
+fn a_nested_call_is_refused_until_its_caller_takes_its_effect_back() {
+    #[distributed_lock(key = ["account:<id>", "order:<id>"], on_mark = "refuse")]
+    async fn by_list(id: u64) -> Outcome {
+        Ok(())
+    }
+    alone(|locks| async move {
+        inside_payment(&locks, async {
+            let effect = start_effect();
+            let error = cancel(1).await.unwrap_err();
+            assert_matches!(error, LockError::Interrupted { nested: true, .. });
+            for words in [
+                "a function without the attribute",
+                "Never change its `on_mark`",
+            ] {
+                assert!(error.to_string().contains(words), "{error}");
+            }
+            assert_refused(by_list(1).await);
+            assert!(!is_busy(&locks, "account:1").await);
+            assert_refused(locks.lock("order:1").run(cancel(1)).await.unwrap());
+            assert!(!is_told(1).await.unwrap());
+            cancel(2).await.unwrap();
+
+            effect.did_not_happen();
+            cancel(1).await.unwrap();
+            by_list(1).await.unwrap();
+        })
+        .await;
+    });
+}
+
+#[test]
+fn an_effect_that_starts_during_the_lookup_refuses_a_nested_call() {
+    alone(|locks| async move {
+        let both = async { tokio::join!(biased; cancel(1), async { start_effect() }).0 };
+        assert_refused(inside_payment(&locks, both).await);
+    });
+}
+
+#[test]
+fn a_nested_call_is_refused_if_an_inner_call_would_mark_its_key() {
+    #[distributed_lock(key = "charge:1", once = "forever", on_interrupted = "run")]
+    async fn charge() -> Result<(), Failure> {
+        start_effect();
+        Err("no answer".into())
+    }
+    #[distributed_lock(key = "bank", max_hold = "100ms")]
+    async fn hang() -> Outcome {
+        pending().await
+    }
+    for is_stopped in [false, true] {
+        alone(|locks| async move {
+            let nested = async {
+                if is_stopped {
+                    hang().await.unwrap_err();
+                } else {
+                    charge().await.unwrap_err();
+                }
+                cancel(1).await
+            };
+            assert_refused(inside_payment(&locks, nested).await);
+            assert_refused(cancel(1).await);
+        });
+    }
+}
+
+#[test]
+fn a_call_inside_a_retry_is_refused_by_the_earlier_attempts_mark() {
+    alone(|locks| async move {
+        inside_payment(&locks, async { start_effect() }).await;
+        let nested = inside_payment(&locks, cancel(1)).await;
+        assert_matches!(nested, Err(LockError::Interrupted { nested: false, .. }));
+    });
+}
+
+#[test]
+fn a_nested_call_that_is_skipped_for_an_effect_logs_the_fix() {
+    #[distributed_lock(key = "order:<id>", on_mark = "refuse", mode = "skip")]
+    async fn expire(id: u64) -> Outcome<Option<()>> {
+        Ok(Some(()))
+    }
+    let log = logs::ThreadLog::start();
+    alone(|locks| async move {
+        let nested = async {
+            start_effect();
+            expire(1).await
+        };
+        assert_eq!(inside_payment(&locks, nested).await.unwrap(), None);
+    });
+    let lines = log.lines();
+    let line = lines.iter().find(|line| line.contains("::expire"));
+    let line = line.unwrap_or_else(|| panic!("{lines:#?}"));
+    assert!(line.contains("Never change its `on_mark`"), "{line}");
+}
+
 #[test]
 fn each_way_of_the_builder_honours_it() {
     let locks = alone(|locks| async move {
@@ -161,6 +267,8 @@ fn each_way_of_the_builder_honours_it() {
 enum Answer {
     Fails(BackendErrorKind),
     Hangs,
+    /// The key has no mark, which takes this long to find out.
+    Takes(Duration),
     /// The key has a mark and a result.
     Settled,
 }
@@ -202,6 +310,10 @@ impl Backend for Scripted {
         match self.script.lock().unwrap().pop_front() {
             Some(Answer::Fails(kind)) => Box::pin(ready(Err(BackendError::new(kind, "scripted")))),
             Some(Answer::Hangs) => Box::pin(pending()),
+            Some(Answer::Takes(time)) => Box::pin(async move {
+                sleep(time).await;
+                Ok(None)
+            }),
             Some(Answer::Settled) => Box::pin(ready(Ok(Some(DAY)))),
             None => Box::pin(ready(Ok(None))),
         }
@@ -316,6 +428,42 @@ async fn the_lookup_counts_towards_the_wait() {
         assert_eq!(start.elapsed().as_secs_f32().round(), 5.0);
     };
     locks.lock("order:1").run(outer).await.unwrap();
+}
+
+/// Locks 64 keys for each of `delays`, whose lookups take that long, with a `wait` of 1 s.
+async fn lock_a_slow_list(delays: &[Duration], watchdog: bool) -> Outcome<Duration> {
+    let batches = delays.iter().flat_map(|delay| [*delay; 64]);
+    let locks = Scripted::new(batches.map(Answer::Takes)).manager();
+    let keys: Vec<_> = (0..delays.len() * 64)
+        .map(|id| format!("order:{id}"))
+        .collect();
+    let list = locks.lock_all(keys.iter().map(String::as_str));
+    let list = list
+        .lease(timing::lease())
+        .watchdog(watchdog)
+        .wait(Duration::from_secs(1));
+    Ok(list.on_mark(OnMark::Refuse).acquire().await?.remaining())
+}
+
+#[tokio::test]
+async fn a_long_list_outlasts_its_wait_and_a_lease_that_only_it_renews() {
+    // The first answer alone takes longer than the wait and the lease.
+    let slow = timing::lease().max(Duration::from_secs(1)) * 3 / 2;
+    let mut delays = vec![Duration::ZERO; slow.as_secs() as usize * 4 + 8];
+    delays[0] = slow;
+    let (renewed, unrenewed) = tokio::join!(
+        lock_a_slow_list(&delays, true),
+        lock_a_slow_list(&delays, false)
+    );
+    assert!(!renewed.unwrap().is_zero());
+    assert!(!unrenewed.unwrap().is_zero());
+}
+
+#[tokio::test]
+async fn the_lookups_of_a_list_share_one_deadline() {
+    // Two batches get 1.5 s, which is enough for either of these, but not for both.
+    let outcome = lock_a_slow_list(&[Duration::from_millis(900); 2], true).await;
+    assert_matches!(outcome, Err(LockError::Backend { source, .. }) if source.kind() == BackendErrorKind::Timeout);
 }
 
 #[tokio::test]

@@ -7,6 +7,11 @@
 //! 3. With `"refuse"`, the question about a loss of data comes last. A server that has come back
 //!    empty shows no mark, and an earlier question could still have reached its predecessor.
 //! 4. The lookup changes no lock and no mark, so its future can be dropped at any point.
+//! 5. All lookups of a call have one deadline: the end of its `wait`, or a minimum that counts from
+//!    its last grant.
+//! 6. The backend hides the mark of the running attempt, which for a nested call is its caller's.
+//!    So `"refuse"` also fails if an error of that caller would now leave a mark. Otherwise a
+//!    payment that has timed out could cancel its own order.
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -14,14 +19,16 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use futures_util::future::{Either, select, try_join_all};
+use futures_util::stream::{FuturesUnordered, StreamExt};
 
 use crate::acquisition::CallSpec;
 use crate::backend::{Backend, BoxFuture};
 use crate::error::{BackendError, BackendErrorKind, LockError};
-use crate::guard::{HeldLock, KeyHold, LockGuard};
+use crate::guard::{HeldLock, KeyHold};
 use crate::options::{Mode, OnMark};
 use crate::os::clock::{self, Moment};
-use crate::telemetry::Event;
+use crate::stored::OnceCall;
+use crate::telemetry::{CutOff, Event};
 use crate::watchdog::Watchdog;
 
 /// How many keys of a list are read at a time, so that a long one doesn't hold up other calls.
@@ -29,37 +36,27 @@ const KEYS_AT_ONCE: usize = 64;
 /// The pause after a temporary error.
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
 
-/// [`check_marks`] for a call with one key of its own, which it releases if it may not start.
-pub(super) async fn check_guard(
-    watchdog: &Watchdog,
-    guard: LockGuard,
-) -> Result<LockGuard, LockError> {
-    let lock = guard.held_lock();
-    let acquisition = &lock.first().acquisition;
-    let Err(error) = check_marks(watchdog, &lock, &acquisition.spec, acquisition.since).await
-    else {
-        return Ok(guard);
-    };
-    // Otherwise a `resolve` that follows the refusal could find the key busy.
-    if error.backend_failure().is_none() {
-        drop(guard.release().await);
-    }
-    Err(error)
+/// The time that the lookups for `lock` get, even if its last key was granted at the end of the
+/// call's wait. It grows with the number of requests that follow each other (invariant 5).
+pub(super) fn find_earliest_deadline(watchdog: &Watchdog, lock: &HeldLock) -> Moment {
+    // One more request reads the result beside a mark, or asks about a loss of data.
+    let requests = lock.keys().count().div_ceil(KEYS_AT_ONCE) + 1;
+    let each = watchdog.timing().first_reply_timeout() / 2;
+    clock::now() + each.saturating_mul(u32::try_from(requests).unwrap_or(u32::MAX))
 }
 
-/// Fails unless the call may start under `lock`. It began to wait at `since`, and `spec` has its
-/// options, because the keys of a nested call only know those of the outer one.
-pub(crate) async fn check_marks(
+/// Fails unless the backend shows by `until` that the call may start under `lock`. `spec` has the
+/// call's options, because the keys of a nested call only know those of the outer one.
+pub(super) async fn check_marks(
     watchdog: &Watchdog,
     lock: &HeldLock,
     spec: &CallSpec,
-    since: Moment,
+    until: Moment,
 ) -> Result<(), LockError> {
     let lookup = Lookup {
         watchdog,
-        lock,
         spec,
-        until: find_end_of_wait(watchdog, spec, since),
+        until,
     };
     let keys: Vec<_> = lock.keys().collect();
     let read_all = async {
@@ -75,7 +72,9 @@ pub(crate) async fn check_marks(
         }
         Ok::<(), LockError>(())
     };
-    if let Either::Left((checked, _)) = select(pin!(read_all), pin!(lock.lost())).await {
+    // `HeldLock::lost` would poll every key of a list after each answer.
+    let mut losses: FuturesUnordered<_> = lock.keys().map(KeyHold::lost).collect();
+    if let Either::Left((checked, _)) = select(pin!(read_all), losses.next()).await {
         checked?;
         // Invariant 2.
         if lock.is_held() {
@@ -88,19 +87,39 @@ pub(crate) async fn check_marks(
     Err(lookup.fail(lock.first(), error))
 }
 
-/// Until when the lookup is repeated. Without a `wait`, that is a lease, as in any outage.
-fn find_end_of_wait(watchdog: &Watchdog, spec: &CallSpec, since: Moment) -> Moment {
-    let shortest = watchdog.timing().first_reply_timeout();
-    match (spec.mode, spec.wait) {
-        (Mode::Queue, Some(wait)) => since + wait.max(shortest),
-        (Mode::Queue, None) => clock::now() + spec.lease.max(shortest),
-        (Mode::Reject | Mode::Skip, _) => since + shortest,
+/// Fails if a caller's attempt on one of the keys may have done its work (invariant 6).
+pub(super) fn check_callers(lock: &HeldLock, spec: &CallSpec) -> Result<(), LockError> {
+    for key in lock.keys() {
+        let holder = &key.acquisition.spec;
+        if holder.marks
+            && holder
+                .once
+                .as_deref()
+                .is_some_and(OnceCall::would_leave_mark)
+        {
+            key.acquisition.log_cut_off(CutOff::RefusedInAttempt, spec);
+            return Err(refuse(key, spec.mode, true));
+        }
+    }
+    Ok(())
+}
+
+fn refuse(key: &KeyHold, mode: Mode, nested: bool) -> LockError {
+    let key = key.acquisition.spec.key.clone();
+    match mode {
+        Mode::Queue | Mode::Reject => LockError::Interrupted { key, mode, nested },
+        Mode::Skip => LockError::Busy {
+            key,
+            mode,
+            remaining: None,
+            waiting: None,
+            inner: false,
+        },
     }
 }
 
 struct Lookup<'a> {
     watchdog: &'a Watchdog,
-    lock: &'a HeldLock,
     spec: &'a CallSpec,
     until: Moment,
 }
@@ -118,18 +137,7 @@ impl Lookup<'_> {
             lock: acquisition.subject(),
             refused: true,
         });
-        let key = acquisition.spec.key.clone();
-        let mode = self.spec.mode;
-        Err(match mode {
-            Mode::Queue | Mode::Reject => LockError::Interrupted { key, mode },
-            Mode::Skip => LockError::Busy {
-                key,
-                mode,
-                remaining: None,
-                waiting: None,
-                inner: false,
-            },
-        })
+        Err(refuse(key, self.spec.mode, false))
     }
 
     async fn is_marked(&self, key: &KeyHold) -> Result<bool, BackendError> {
@@ -143,21 +151,14 @@ impl Lookup<'_> {
         Ok(result.await?.is_none())
     }
 
-    /// Repeats a request after a temporary error, for as long as the call may wait.
+    /// Repeats a request after a temporary error, until the deadline of all lookups.
     async fn ask<T: Send + 'static>(
         &self,
         record: &Arc<str>,
         request: fn(&dyn Backend, &str) -> BoxFuture<Result<T, BackendError>>,
     ) -> Result<T, BackendError> {
-        // A call that got its lock at the last moment still needs time for an answer.
-        let shortest = self.watchdog.timing().first_reply_timeout() / 2;
-        let mut until = self.until.max(clock::now() + shortest);
-        if !self.spec.watchdog {
-            // Nothing renews this lease, so most of it must be left for the function.
-            until = until.min(clock::now() + self.lock.remaining() / 4);
-        }
         loop {
-            let limit = until.since(clock::now());
+            let limit = self.until.since(clock::now());
             let record = Arc::clone(record);
             let reply = self.watchdog.call(move |backend| {
                 let reply = clock::within(limit, request(backend, &record));
@@ -167,7 +168,8 @@ impl Lookup<'_> {
                 Ok(answer) => return Ok(answer),
                 Err(error) => error,
             };
-            let is_over = clock::now() + RETRY_PAUSE >= until || self.watchdog.is_shutting_down();
+            let is_over =
+                clock::now() + RETRY_PAUSE >= self.until || self.watchdog.is_shutting_down();
             if is_over || !error.kind().is_transient() {
                 return Err(error);
             }

@@ -19,7 +19,7 @@ use std::time::Duration;
 
 use futures_util::future::{self, Either, FutureExt, select};
 
-use super::lock_key;
+use super::{find_end_of_wait, lock_key};
 use crate::acquisition::{Acquisition, FindCommit};
 use crate::error::{BackendError, BackendErrorKind, LockError};
 use crate::guard::{HeldLock, LockGuard};
@@ -44,10 +44,11 @@ enum Obstacle {
     Final(BackendError),
 }
 
-pub(super) fn is_safe_at_once(watchdog: &Watchdog, guard: &LockGuard) -> bool {
-    let lock = guard.held_lock();
-    let acquisition = &lock.first().acquisition;
-    watchdog.is_safe_at_once(&acquisition.spec.record, acquisition.since)
+/// Whether the call has `"refuse"`, and its mark isn't known to be safe yet.
+pub(super) fn must_wait(watchdog: &Watchdog, guard: &LockGuard) -> bool {
+    let acquisition = &guard.lock().first().acquisition;
+    acquisition.spec.refuses_after_interruption()
+        && !watchdog.is_safe_at_once(&acquisition.spec.record, acquisition.since)
 }
 
 /// Waits until the call's mark is safe, and releases the lock if the call is refused.
@@ -56,7 +57,8 @@ pub(super) async fn make_safe(
     mut guard: LockGuard,
     find_commit: Option<FindCommit>,
 ) -> Result<LockGuard, LockError> {
-    let until = find_end_of_wait(&guard.held_lock().first().acquisition);
+    let since = guard.lock().first().acquisition.since;
+    let until = find_end_of_wait(guard.spec(), since, guard.spec().wait);
     loop {
         let lock = guard.held_lock();
         let acquisition = &lock.first().acquisition;
@@ -119,16 +121,6 @@ async fn await_release(
         if is_released {
             return Some(left);
         }
-    }
-}
-
-/// Until when a call takes new tickets. Without a `wait`, that is a lease, as in any outage.
-fn find_end_of_wait(acquisition: &Acquisition) -> Moment {
-    let spec = &acquisition.spec;
-    match (spec.mode, spec.wait) {
-        (Mode::Queue, Some(wait)) => acquisition.since + wait,
-        (Mode::Queue, None) => clock::now() + spec.lease,
-        (Mode::Reject | Mode::Skip, _) => Moment::ZERO,
     }
 }
 

@@ -51,7 +51,11 @@ impl Attempt {
             if let Some(refusal) = refusal {
                 let (key, mode) = (lock.key.clone(), lock.mode);
                 return Err(match refusal {
-                    Refusal::Interrupted => LockError::Interrupted { key, mode },
+                    Refusal::Interrupted => LockError::Interrupted {
+                        key,
+                        mode,
+                        nested: false,
+                    },
                     Refusal::OtherRequest => LockError::OtherRequest {
                         key,
                         mode,
