@@ -7,7 +7,7 @@
 //!
 //! The second such request gets the first one's receipt. With `LOCK_URL='redis://…?app=examples&env=dev'`, that holds across all copies of this program.
 //! `Refuse` needs a Redis that keeps its data, so start it with
-//! `--appendonly yes --appendfsync always`.
+//! `--appendonly yes --appendfsync always`, and declare it once with `lockctl init`.
 
 #![expect(clippy::print_stdout, reason = "it is what the example shows")]
 

@@ -11,6 +11,7 @@
 //! redis-server --appendonly yes --appendfsync always
 //! cargo run -p examples --features boletos --example boletos -- --bank
 //! export BANK_URL=http://127.0.0.1:4000 LOCK_URL='redis://127.0.0.1:6379?app=boletos&env=dev'
+//! lockctl init   # only once, for this new Redis
 //! cargo run -p examples --features boletos --example boletos_axum
 //! cargo run -p examples --features boletos,actix --example boletos_actix
 //! ```

@@ -33,7 +33,7 @@ impl Urls {
             database: url("DATABASE_URL", postgres, "postgres://postgres@", "")?,
             locks: url(
                 "LOCK_URL",
-                Server::redis,
+                |port| Server::redis(port)?.declare("payments", "demo"),
                 "redis://",
                 "?app=payments&env=demo",
             )?,

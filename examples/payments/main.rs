@@ -6,7 +6,7 @@
 //! ```
 //!
 //! It uses `DATABASE_URL` and `LOCK_URL`. For each that isn't set, it starts a temporary server. `ADDRESS` says where it listens. With
-//! `--demo` it sends itself some requests, and ends.
+//! `--demo` it sends itself some requests, and ends. Your own Redis needs `lockctl init` once.
 //!
 //! To begin your own service, copy this file and `bank.rs`. You need `lockruntime` with the features `axum` and `sqlx-0_9`,
 //! and `tracing-subscriber`.

@@ -1,7 +1,7 @@
 //! Servers for a demonstration or a test: on loopback, without passwords, and in a temporary folder.
 
 use std::ffi::OsStr;
-use std::io::{self, Write};
+use std::io::{self, Read, Write};
 use std::net::{TcpListener, TcpStream};
 use std::os::unix::fs::{MetadataExt, PermissionsExt, chown};
 use std::os::unix::process::CommandExt;
@@ -62,6 +62,23 @@ impl Server {
         let redis = program("redis-server", "redis-server")?;
         server.run("TERM", &redis, arguments.chain([port.to_string()]))?;
         Ok(server)
+    }
+
+    /// Declares a Redis that this program has just created, as `lockctl init` would. A service must
+    /// never do that, because it can't know whether its Redis is new or has lost its data.
+    ///
+    /// # Errors
+    /// If the server doesn't accept the command.
+    pub fn declare(self, app: &str, env: &str) -> io::Result<Self> {
+        let mut connection = TcpStream::connect(("127.0.0.1", self.port))?;
+        let key = format!("lib_mutex_queue:{{lib_lock:{app}:{env}:}}:k");
+        write!(connection, "SET {key} cleared\r\n")?;
+        let mut reply = [0; 3];
+        connection.read_exact(&mut reply)?;
+        if reply != *b"+OK" {
+            return Err(self.failed("it has refused its declaration"));
+        }
+        Ok(self)
     }
 
     /// A PgBouncer in transaction mode, in front of all databases of `postgres`, for these roles.

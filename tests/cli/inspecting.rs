@@ -18,6 +18,7 @@ use super::{advised, waiter};
 #[tokio::test]
 async fn ls_and_show_say_who_holds_who_waits_and_why() {
     let server = RedisServer::start();
+    server.raw().declare();
     let locks = server.manager();
     let guard = locks
         .lock("boleto:42")

@@ -12,6 +12,7 @@ use crate::{DAY, interrupt};
 #[tokio::test]
 async fn marked_keys_are_listed_as_a_table_and_as_json() {
     let server = RedisServer::start();
+    server.raw().declare();
     let locks = server.manager();
     for key in ["pix:1", "boleto:2", "boleto:1\u{202e}"] {
         interrupt(&locks, key).await;

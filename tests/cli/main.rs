@@ -20,6 +20,7 @@ mod releasing;
 mod replacing;
 mod replicas;
 mod resolving;
+mod restored;
 mod results;
 mod servers;
 mod standbys;

@@ -26,6 +26,15 @@ impl Output {
     }
 }
 
+/// Runs `lockctl init` for this URL, as its operator does once.
+///
+/// # Panics
+/// If that fails.
+pub fn init(url: &str) {
+    let ran = lockctl(url, &["init"]);
+    assert_eq!(ran.code, 0, "{ran:?}");
+}
+
 /// Runs `lockctl --url URL …` on its own thread, because it has its own runtime.
 ///
 /// # Panics

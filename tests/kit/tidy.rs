@@ -8,7 +8,7 @@ use crate::{RedisServer, logs, timing};
 /// The suffix of the marker key, which shows that a node of a quorum has data. It stays for a month.
 pub const MARKER: &str = ":}:q";
 
-/// Whether this key is a quorum's marker, or the one with which payments notice lost data.
+/// Whether this key is a quorum's marker, or a server's declaration.
 #[must_use]
 pub fn is_marker(key: &str) -> bool {
     key.ends_with(MARKER) || key.ends_with(":}:k")

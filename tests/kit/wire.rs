@@ -23,9 +23,9 @@ pub fn queue(key: &str) -> String {
     format!("lib_mutex_queue:{{{}}}", record(key))
 }
 
-/// The key that shows whether one Redis has lost its data.
+/// The key that declares one Redis for the tests' calls that refuse.
 #[must_use]
-pub fn marker() -> String {
+pub fn declaration() -> String {
     queue("") + ":k"
 }
 

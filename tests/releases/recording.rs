@@ -7,6 +7,7 @@ use std::path::Path;
 use lockruntime::schema::{MIGRATIONS, WITHIN};
 use serde::Deserialize;
 use serde_json::Value;
+use tests::server::Settings;
 use tests::{RedisServer, wire};
 
 use crate::storage::{Database, Storage};
@@ -67,8 +68,12 @@ impl Recording {
     }
 
     pub(crate) fn in_redis(release: &str) -> Self {
-        let server = RedisServer::start_durable();
+        let server = RedisServer::with(Settings::default().durable().undeclared());
         restore_keys(&server, &read(release, "keys.jsonl"));
+        // This is the upgrade step for a server on which 0.5.0 hasn't paid.
+        if server.raw().left(&wire::declaration()).is_none() {
+            tests::lockctl::init(&server.url());
+        }
         Self::new(release, "", Storage::new(Some(server), None))
     }
 

@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use lockruntime::Resolution;
 use serde_json::json;
-use tests::RedisServer;
 use tests::lockctl::lockctl;
-use tests::server::Folder;
+use tests::server::{Folder, Settings};
+use tests::{RedisServer, timing, wire};
 
 use crate::process::{BOTH_DIRECTIONS, Peer};
 use crate::storage::Storage;
@@ -416,20 +416,43 @@ async fn each_version_enforces_the_header_of_the_others_mark_also_after_resolve(
 
 #[test]
 #[ignore = "needs the release, which tests/releases/run builds"]
-fn the_release_ignores_the_marker_and_today_finds_what_it_has_paid_meanwhile() {
-    let storage = Storage::new(Some(RedisServer::start_durable()), None);
+fn today_pays_on_a_server_that_the_release_has_declared_and_stops_where_it_has_found_a_loss() {
+    let server = RedisServer::with(Settings::default().durable().undeclared());
+    let storage = Storage::new(Some(server), None);
     let mut today = Peer::today(&storage);
     let mut release = Peer::released(&storage);
-    for (id, peer) in [&mut today, &mut release].into_iter().enumerate() {
-        assert_eq!(peer.ask(&format!("pay-in kit {id}")), "paid");
-    }
-    today.ask("lose kit");
-    assert_eq!(today.ask("pay-in kit 2"), "stopped");
-    assert_eq!(release.ask("pay-in kit 2"), "paid");
-    assert_eq!(release.ask("marked"), json!([]));
+    assert_eq!(today.ask("pay-in kit 1"), "stopped");
+    assert_eq!(release.ask("pay-in kit 1"), "paid");
     assert_eq!(today.ask("pay-in kit 2"), "paid");
-    assert_eq!(today.ask("pay-in kit 3"), "stopped");
-    today.ask("resume kit");
-    assert_eq!(release.ask("pay-in kit 3"), "paid");
-    assert_eq!(today.ask("pay-in kit 4"), "paid");
+
+    release.ask("lose kit");
+    for peer in [&mut today, &mut release] {
+        assert_eq!(peer.ask("pay-in kit 3"), "stopped");
+    }
+    tests::lockctl::init(&storage.url());
+    assert_eq!(today.ask("pay-in kit 3"), "paid");
+    assert_eq!(release.ask("pay-in kit 4"), "paid");
+}
+
+#[test]
+#[ignore = "needs the release, which tests/releases/run builds"]
+fn init_beside_a_paying_release_stops_neither() {
+    let server = RedisServer::with(Settings::default().durable().undeclared());
+    let raw = server.raw();
+    let storage = Storage::new(Some(server), None);
+    let mut release = Peer::released(&storage);
+    let mut today = Peer::today(&storage);
+    assert_eq!(release.ask("once guard first 100")["ran"], true);
+    for round in 0..2 {
+        tests::lockctl::init(&storage.url());
+        // The release compares the declaration on each new connection, and then rewrites it.
+        raw.run::<()>(&["CLIENT", "KILL", "TYPE", "pubsub"]);
+        timing::block_until("the release has looked", timing::timeout(), || {
+            raw.run::<String>(&["GET", &wire::declaration()]) != "cleared"
+        });
+        for (name, peer) in [("old", &mut release), ("new", &mut today)] {
+            let answer = peer.ask(&format!("once guard {name}-{round} 100"));
+            assert_eq!(answer["ran"], true, "{answer}");
+        }
+    }
 }

@@ -203,7 +203,7 @@ fn results_that_were_stored_with_migration_6_keep_their_keys_without_their_locks
 }
 
 #[test]
-fn only_a_stored_marker_that_says_lost_stops_payments_until_they_are_resumed() {
+fn only_a_stored_declaration_that_says_lost_stops_payments_until_they_are_resumed() {
     let opened = Recording::with("lose lost").map(|Recording { name, storage, .. }| {
         let mut today = Peer::today(&storage);
         for environment in ["paying", "cleared", "resumed"] {

@@ -77,7 +77,7 @@ async fn payments_that_stop_after_lost_data_are_counted_as_failures_of_the_backe
         locks.scope(pay(id)).await.unwrap_err();
     }
     assert_eq!(count("lost-data:<id>", "kind=\"unsupported\""), 3.0);
-    assert!(logs::mistakes_about("lost-data:1")[0].contains("lockctl resume"));
+    assert!(logs::mistakes_about("lost-data:1")[0].contains("lockctl init"));
 }
 
 async fn connect(server: &RedisServer) -> LockManager {

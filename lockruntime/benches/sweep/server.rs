@@ -38,7 +38,11 @@ pub(crate) enum Server {
 impl Server {
     pub(crate) fn start(backend: Backend) -> Self {
         match backend {
-            Backend::Redis => Self::Redis(Box::new(RedisServer::start_durable())),
+            Backend::Redis => {
+                let server = RedisServer::start_durable();
+                tests::lockctl::init(&format!("redis://{}?app=shop&env=prod", server.address()));
+                Self::Redis(Box::new(server))
+            }
             // Each running cell has a manager with its own pool.
             Backend::Postgres => Self::Postgres(PostgresServer::start(&["max_connections=1500"])),
         }

@@ -158,6 +158,8 @@ pub struct Check {
     pub state: CheckState,
     /// The result, and what to do.
     pub result: String,
+    /// It is no problem, but `doctor` doesn't call it `ok`, because it may be one for some services.
+    pub(crate) is_note: bool,
 }
 
 impl Check {
@@ -168,6 +170,7 @@ impl Check {
             topic,
             state,
             result: result.into(),
+            is_note: false,
         }
     }
 }
@@ -207,6 +210,16 @@ impl ServerInfo {
     /// Adds the result of a check.
     pub fn add(&mut self, topic: &'static str, state: CheckState, result: impl Into<String>) {
         self.checks.push(Check::new(topic, state, result));
+    }
+
+    /// Its state is `Good`, so that no script or program takes it for a problem.
+    #[cfg(feature = "redis")]
+    pub(crate) fn add_note(&mut self, topic: &'static str, result: String) {
+        let check = Check::new(topic, CheckState::Good, result);
+        self.checks.push(Check {
+            is_note: true,
+            ..check
+        });
     }
 }
 

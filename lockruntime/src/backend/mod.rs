@@ -163,6 +163,7 @@
 
 mod caller_connection;
 mod capability;
+pub(crate) mod declaration;
 mod durability;
 pub(crate) mod export;
 mod interrupted;
@@ -297,9 +298,10 @@ pub trait Backend: fmt::Debug + Send + Sync + 'static {
         Box::pin(std::future::ready(proof))
     }
 
-    /// Fails if the backend is known to have lost its data, so that a key without a mark proves
-    /// nothing. Each call with `on_mark = "refuse"` asks this after it has found no mark. With
-    /// [`Capabilities::marks`], you must implement it. If you can't notice a loss, return `Ok`.
+    /// Fails if the backend may have lost its data, so that a key without a mark proves nothing.
+    /// Each call with `on_mark = "refuse"` asks this after it has found no mark, unless its manager
+    /// has `check_durability(false)`. With [`Capabilities::marks`], you must implement it. If you
+    /// can't notice a loss, return `Ok`.
     fn check_data_loss(&self) -> BoxFuture<Result<(), BackendError>> {
         Box::pin(std::future::ready(require_no_marks(
             self,
@@ -420,11 +422,14 @@ pub trait Backend: fmt::Debug + Send + Sync + 'static {
         Box::pin(std::future::ready(Err(unsupported("listing results"))))
     }
 
-    /// Lets calls that refuse go on after a loss of data, and returns whether one had stopped them.
+    /// Reads or changes the server's declaration, or returns `None` if this backend needs none.
     /// Only for backends of this crate.
     #[doc(hidden)]
-    fn clear_data_loss(&self) -> BoxFuture<Result<bool, BackendError>> {
-        Box::pin(std::future::ready(Ok(false)))
+    fn request_declaration(
+        &self,
+        _request: declaration::DeclarationRequest,
+    ) -> BoxFuture<Result<Option<declaration::DeclarationState>, BackendError>> {
+        Box::pin(std::future::ready(Ok(None)))
     }
 
     /// The connections of the callers' own runtimes. Only for backends of this crate.

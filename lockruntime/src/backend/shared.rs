@@ -122,8 +122,11 @@ macro_rules! forward {
             (**self).check_data_loss()
         }
 
-        fn clear_data_loss(&self) -> BoxFuture<Result<bool, BackendError>> {
-            (**self).clear_data_loss()
+        fn request_declaration(
+            &self,
+            request: super::declaration::DeclarationRequest,
+        ) -> BoxFuture<Result<Option<super::declaration::DeclarationState>, BackendError>> {
+            (**self).request_declaration(request)
         }
 
         fn export_results(&self, export: Export) -> BoxFuture<Result<Exported, BackendError>> {

@@ -40,6 +40,10 @@ pub(super) async fn doctor(
             (1, _) => writeln!(screen.out, "1 problem, {unchecked} not checked")?,
             _ => writeln!(screen.out, "{problems} problems, {unchecked} not checked")?,
         }
+        let checks = servers.iter().flat_map(|server| &server.checks);
+        for note in checks.filter(|check| check.is_note) {
+            writeln!(screen.out, "note: {}", clean(&note.result))?;
+        }
     }
     Ok(if problems + unchecked == 0 {
         SUCCESS
@@ -53,7 +57,11 @@ fn write(server: &ServerInfo, screen: &mut Screen<'_>) -> std::io::Result<()> {
     let row = |check: &crate::backend::Check| {
         vec![
             cell("  "),
-            state(check.state),
+            if check.is_note {
+                cell("note")
+            } else {
+                state(check.state)
+            },
             cell(check.topic),
             cell(&check.result),
         ]

@@ -5,7 +5,7 @@ use std::io;
 use super::locks::write_gaps;
 use super::pattern::KeyPattern;
 use super::render::{self, cell, table};
-use super::{NO_REPLY, Outcome, SUCCESS, Screen, advice};
+use super::{NO_REPLY, Outcome, SUCCESS, Screen, advice, declaration};
 use crate::backend::{InterruptedKey, InterruptedList};
 use crate::error::BackendError;
 use crate::manager::LockManager;
@@ -23,12 +23,17 @@ const LEFT_OUT: &str =
 pub(super) async fn list(locks: &LockManager, pattern: &str, screen: &mut Screen<'_>) -> Outcome {
     let list = find(locks, pattern).await?;
     if screen.json {
-        let value = report::interrupted(&list, &screen.advice);
+        let mut value = report::interrupted(&list, &screen.advice);
+        if let Some(fields) = value.as_object_mut() {
+            let note = locks.find_declaration_note().await;
+            fields.extend(note.map(|note| ("note".to_owned(), note.into())));
+        }
         writeln!(screen.out, "{}", render::json(&value))?;
     } else {
         write_gaps(&list.gaps, screen)?;
         if !list.keys.is_empty() {
             write_keys(&list.keys, screen)?;
+            declaration::write_note(locks, screen).await?;
         }
     }
     if list.keys.is_empty() {
@@ -98,6 +103,7 @@ async fn write_nothing_found(
         screen.out,
         "no interrupted attempts were found under app {app} and env {environment}\n{LEFT_OUT}"
     )?;
+    declaration::write_note(locks, screen).await?;
     write_marks_elsewhere(locks, pattern, screen).await
 }
 

@@ -11,7 +11,7 @@ use super::pattern::KeyPattern;
 use super::render::{self, Cell, Tone, WIDEST, caller, cell, clean, table, toned};
 use super::table_lock::TableLock;
 use super::transactions::{self, Transaction};
-use super::{NO_REPLY, Outcome, SUCCESS, Screen, Stop, advice, transaction_table};
+use super::{NO_REPLY, Outcome, SUCCESS, Screen, Stop, advice, declaration, transaction_table};
 use crate::backend::{Held, Inventory, Listed, LockState, RECORD_VERSION, RenewalState};
 use crate::manager::LockManager;
 use crate::os::clock;
@@ -133,6 +133,7 @@ pub(super) async fn list(
             )?;
         }
         if locks.has_storage() {
+            declaration::write_note(locks, screen).await?;
             hint(locks, pattern, "ls", screen).await?;
         }
     }

@@ -5,6 +5,7 @@ mod args;
 mod bench;
 mod copy;
 mod database;
+mod declaration;
 mod doctor;
 mod interrupted;
 mod locks;
@@ -17,7 +18,6 @@ mod replace;
 mod resolve;
 mod restore;
 mod results;
-mod resume;
 mod schema;
 mod serve;
 mod show;
@@ -33,6 +33,7 @@ use std::time::Duration;
 
 use clap::{CommandFactory, Parser};
 
+use crate::backend::declaration::DeclarationRequest;
 use crate::error::ConfigError;
 use crate::manager::LockManager;
 use crate::report::{Advice, explain};
@@ -233,7 +234,8 @@ fn act(line: Arguments, screen: &mut Screen<'_>) -> Outcome {
             return Err(Stop::Failed(NO_MARKS.to_owned(), USAGE_ERROR));
         }
         let database = line.command.database().map(str::to_owned);
-        if !locks.has_storage() && database.is_none() {
+        let is_about_declaration = matches!(line.command, Command::Init | Command::Retire);
+        if !locks.has_storage() && database.is_none() && !is_about_declaration {
             return Err(Stop::Failed(NO_STORAGE.to_owned(), USAGE_ERROR));
         }
         let database = database.as_deref();
@@ -287,7 +289,10 @@ fn act(line: Arguments, screen: &mut Screen<'_>) -> Outcome {
             } => resolve::resolve(&locks, &key, &answer, expires, screen).await,
             Command::Copy(arguments) => copy::copy(&locks, &arguments, screen).await,
             Command::Record(arguments) => record::record(&locks, &arguments, screen).await,
-            Command::Resume => resume::resume(&locks, screen).await,
+            Command::Init => declaration::change(&locks, DeclarationRequest::Declare, screen).await,
+            Command::Retire => {
+                declaration::change(&locks, DeclarationRequest::Retire, screen).await
+            }
             Command::Doctor { .. } => doctor::doctor(&locks, database, screen).await,
             Command::Bench { count } => {
                 bench::bench([&locks, &manager(&line.storage)?], count, screen).await

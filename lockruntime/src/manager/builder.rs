@@ -251,13 +251,15 @@ impl LockManagerBuilder {
     /// would keep their mark. Defaults to `true`.
     ///
     /// Such a call needs a Redis that [keeps its data](crate::guide::redis#durability), and waits
-    /// for [its replicas](crate::guide::redis#replicas), or for
+    /// for [its replicas](crate::guide::failover#replicas), or for
     /// [PostgreSQL's standbys](crate::guide::postgres#standbys). With `transaction`, it also copies
-    /// its result to the lock's backend. In a release build, it fails if `LOCK_URL` is `memory://`.
+    /// its result to the lock's backend. Like a call with `on_mark = "refuse"`, it needs
+    /// [a declared Redis](crate::guide::redis#declaring-a-server), and fails in a release build if
+    /// `LOCK_URL` is `memory://`.
     ///
     /// `false` turns all of that off. Set it only if your provider is durable in another way or hides
-    /// the fields of `INFO`, or if you accept that **a retry pays again after the backend has lost a
-    /// result**.
+    /// the fields of `INFO`, in tests, or if you accept that **after the backend has lost its data, a
+    /// retry pays again, and a cancellation misses its mark**.
     pub fn check_durability(mut self, checks: bool) -> Self {
         self.check_durability = Some(checks);
         self
@@ -470,7 +472,7 @@ impl LockManagerBuilder {
                 has_storage,
                 #[cfg(feature = "transaction")]
                 checks_durability: matches!(durability_check, DurabilityCheck::AskBackend),
-                #[cfg(feature = "cli")]
+                #[cfg(any(feature = "cli", feature = "dashboard"))]
                 database: database.map(String::from),
                 watchdog,
                 defaults,
@@ -560,6 +562,11 @@ mod tests {
         assert!(format!("{error:#}").contains("LOCK_URL is memory://"));
         assert_eq!(locks.interrupted("boleto:42").await.unwrap(), None);
         assert!(!pay(OnInterrupted::Run).await.unwrap().unwrap().replayed);
+
+        let cancel = async |choice| locks.lock("seat:7").on_mark(choice).run(async {}).await;
+        let error = cancel(crate::OnMark::Refuse).await.unwrap_err();
+        assert!(format!("{error:#}").contains("LOCK_URL is memory://"));
+        cancel(crate::OnMark::Run).await.unwrap();
     }
 
     #[tokio::test]

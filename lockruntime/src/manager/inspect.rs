@@ -5,6 +5,8 @@ use std::collections::BTreeSet;
 #[cfg(any(feature = "cli", feature = "dashboard"))]
 use std::time::Duration;
 
+#[cfg(any(feature = "cli", feature = "dashboard"))]
+use crate::backend::declaration::{DeclarationRequest, DeclarationState};
 #[cfg(feature = "cli")]
 use crate::backend::export::{Entry, Scope};
 use crate::backend::{InterruptedList, Inventory, Listing, ServerInfo, Snapshot};
@@ -198,7 +200,7 @@ impl LockManager {
     }
 
     /// The name or number of the backend's database.
-    #[cfg(feature = "cli")]
+    #[cfg(any(feature = "cli", feature = "dashboard"))]
     pub(crate) fn database_name(&self) -> Option<&str> {
         self.inner.database.as_deref()
     }
@@ -316,6 +318,24 @@ impl LockManager {
         self.watchdog()
             .call(|backend| Box::pin(std::future::ready(Ok(backend.name()))))
             .await
+    }
+
+    /// Reads or changes the server's declaration. `None` if this backend needs none.
+    #[cfg(any(feature = "cli", feature = "dashboard"))]
+    pub(crate) async fn request_declaration(
+        &self,
+        request: DeclarationRequest,
+    ) -> Result<Option<DeclarationState>, BackendError> {
+        self.watchdog()
+            .call(move |backend| backend.request_declaration(request))
+            .await
+    }
+
+    /// The line for a list of an undeclared server. That list reports a server that fails.
+    #[cfg(any(feature = "cli", feature = "dashboard"))]
+    pub(crate) async fn find_declaration_note(&self) -> Option<String> {
+        let state = self.request_declaration(DeclarationRequest::Read).await;
+        state.ok()??.note
     }
 
     /// After this time a lock that is held or waited for counts as stuck.

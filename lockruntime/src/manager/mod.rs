@@ -183,7 +183,7 @@ struct Inner {
     #[cfg(feature = "transaction")]
     checks_durability: bool,
     /// The name or number of the database, without anything that may be a password.
-    #[cfg(feature = "cli")]
+    #[cfg(any(feature = "cli", feature = "dashboard"))]
     database: Option<String>,
     redact: Redact,
 }

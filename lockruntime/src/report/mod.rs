@@ -186,6 +186,7 @@ pub(crate) fn servers(servers: &[ServerInfo]) -> Value {
                 "topic": check.topic,
                 "state": format!("{:?}", check.state).to_lowercase(),
                 "result": check.result,
+                "isNote": check.is_note,
             })
         });
         json!({ "address": server.address, "checks": checks.collect::<Vec<_>>() })

@@ -10,9 +10,9 @@ use crate::os::clock::{self, Moment};
 use crate::os::mutex::lock;
 use crate::telemetry;
 
-const IN_MEMORY: &str = "LOCK_URL is memory://, but a call has on_interrupted = \"refuse\". Its \
-    results are lost when this process exits, and other instances don't see them, so a retry can pay \
-    again. In production, point LOCK_URL at a server";
+const IN_MEMORY: &str = "LOCK_URL is memory://, but a call has on_interrupted = \"refuse\" or \
+    on_mark = \"refuse\". Results and marks are lost when this process exits, and other instances \
+    don't see them, so a retry can pay again. In production, point LOCK_URL at a server";
 
 /// What a manager does before a call that refuses.
 #[derive(Clone, Copy)]
@@ -93,11 +93,7 @@ impl Watchdog {
         limit: Duration,
     ) -> Result<DurabilityProof, BackendError> {
         if let DurabilityCheck::Refuse = self.0.durability.check {
-            let message = format!(
-                "{IN_MEMORY}. A release build refuses such calls, unless you create the manager \
-                 with LockManager::memory(), or with check_durability(false)"
-            );
-            return Err(BackendError::new(BackendErrorKind::Unsupported, message));
+            return Err(refuse_memory());
         }
         let check = move |backend: &dyn Backend| -> BoxFuture<_> {
             let check = backend.check_durability(&record);
@@ -108,6 +104,26 @@ impl Watchdog {
         *lock(&self.0.durability.proof) = Some(proof.clone());
         Ok(proof)
     }
+
+    /// Whether a call with `on_mark = "refuse"` must ask the backend if it has lost its marks.
+    pub(crate) fn checks_data_loss(&self, record: &str) -> Result<bool, BackendError> {
+        match self.0.durability.check {
+            DurabilityCheck::AskBackend => Ok(true),
+            DurabilityCheck::Refuse => Err(refuse_memory()),
+            // Their proof covers everything, and gives the warning.
+            DurabilityCheck::Off | DurabilityCheck::WarnOnce => {
+                Ok(self.find_proof(record).is_none())
+            }
+        }
+    }
+}
+
+fn refuse_memory() -> BackendError {
+    let message = format!(
+        "{IN_MEMORY}. A release build refuses such calls, unless you create the manager with \
+         LockManager::memory(), or with check_durability(false)"
+    );
+    BackendError::new(BackendErrorKind::Unsupported, message)
 }
 
 fn no_answer(backend: &str) -> BackendError {

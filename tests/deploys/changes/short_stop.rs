@@ -19,7 +19,7 @@ use tower_service::Service;
 
 use super::{DAY, SECOND};
 
-const PAGE: &str = include_str!("../../../lockruntime/src/docs/guide/key_changes.md");
+const PAGE: &str = include_str!("../../../lockruntime/src/docs/recovery.md");
 
 type Reply = (StatusCode, HeaderMap, Bytes);
 
@@ -74,7 +74,10 @@ fn run_command(step: &str, old: &str, new: &str) -> Output {
     let command = step.split('`').nth(1).unwrap();
     let command = command.replace("\"$OLD_URL\"", old);
     let words: Vec<_> = command.split(' ').skip(1).collect();
-    let output = lockctl(new, &words);
+    let output = match &words[..] {
+        ["--url", url, words @ ..] => lockctl(url, words),
+        words => lockctl(new, words),
+    };
     assert_eq!(output.code, 0, "{output:?}");
     output
 }
@@ -110,6 +113,12 @@ async fn a_move_to_postgres_keeps_the_layers_responses_fingerprints_and_expiries
             replies.push(("last", instance.pay_and_retry("last").await));
             instance.locks.shutdown(timing::timeout()).await;
             results = age_results(&redis);
+        } else if step.contains("retire`") {
+            let output = run_command(step, &old_url, &new_url);
+            assert!(output.out.starts_with("retired"), "{output:?}");
+        } else if step.starts_with("Run `lockctl init`") {
+            let output = run_command(step, &old_url, &new_url);
+            assert!(output.out.starts_with("nothing to declare"), "{output:?}");
         } else if step.starts_with("Run `lockctl copy") {
             let output = run_command(step, &old_url, &new_url);
             assert!(output.out.lines().last().unwrap().starts_with("done"));

@@ -130,6 +130,9 @@ impl RedisServer {
             settings,
         };
         server.run();
+        if server.settings.starts_declared() {
+            server.raw().declare();
+        }
         server
     }
 

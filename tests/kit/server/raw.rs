@@ -8,7 +8,7 @@ use std::time::Duration;
 use redis::{Cmd, ConnectionInfo, FromRedisValue, IntoConnectionInfo, Parser, RedisResult, Value};
 
 use crate::socket::{Closing, Resuming};
-use crate::timing;
+use crate::{timing, wire};
 
 /// Each sentinel may disconnect a server's clients during a failover. The limit is for a server
 /// that closes every connection.
@@ -154,13 +154,18 @@ impl Raw {
         redis::Msg::from_owned_value(message.expect("a message arrives")).expect("it is a message")
     }
 
-    /// Deletes all keys but the markers, so that calls with `"refuse"` see no loss of data.
+    /// Declares the server for the tests' `app` and `env`, as an operator would.
+    pub fn declare(&self) {
+        self.run::<()>(&["SET", &wire::declaration(), "cleared", "EX", "86400"]);
+    }
+
+    /// Deletes all keys but the declarations, so that calls with `"refuse"` see no loss of data.
     pub fn flush_unnoticed(&self) {
-        let script = "local markers = redis.call('KEYS', 'lib_mutex_queue:{*:}:k')
+        let script = "local declarations = redis.call('KEYS', 'lib_mutex_queue:{*:}:k')
             local values = {}
-            for place, key in ipairs(markers) do values[place] = redis.call('GET', key) end
+            for place, key in ipairs(declarations) do values[place] = redis.call('GET', key) end
             redis.call('FLUSHALL')
-            for place, key in ipairs(markers) do redis.call('SET', key, values[place], 'EX', 86400) end";
+            for place, key in ipairs(declarations) do redis.call('SET', key, values[place], 'EX', 86400) end";
         self.run::<()>(&["EVAL", script, "0"]);
     }
 

@@ -32,6 +32,7 @@ pub(super) enum Role {
 #[derive(Clone, Debug, Default)]
 pub struct Settings {
     append_only: bool,
+    is_undeclared: bool,
     password: Option<String>,
     pub(super) own_clock: bool,
     pub(super) own_disk: bool,
@@ -44,7 +45,8 @@ pub struct Settings {
 }
 
 impl Settings {
-    /// Writes everything to disk before the reply, so that data survives `kill -9`.
+    /// Writes everything to disk before the reply, so that data survives `kill -9`. Such a master
+    /// is [declared](super::Raw::declare) at its first start.
     #[must_use]
     pub fn append_only(mut self) -> Self {
         self.append_only = true;
@@ -57,6 +59,18 @@ impl Settings {
     pub fn durable(mut self) -> Self {
         self.skips_fsync = cfg!(target_os = "linux");
         self.append_only()
+    }
+
+    /// Nobody declares the server.
+    #[must_use]
+    pub fn undeclared(mut self) -> Self {
+        self.is_undeclared = true;
+        self
+    }
+
+    pub(super) fn starts_declared(&self) -> bool {
+        let is_replica = self.lines.iter().any(|line| line.starts_with("replicaof"));
+        self.append_only && !self.is_undeclared && self.role == Role::Data && !is_replica
     }
 
     /// The default user's password.

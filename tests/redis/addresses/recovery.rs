@@ -1,5 +1,6 @@
-//! Follows "Bringing results back" in `recovery.md`, with clients that retry at once. The order
-//! of the steps and their `lockctl` commands come from the page.
+//! Follows "Redis has lost its data" in `recovery.md`, with clients that retry at once. The order
+//! of the steps and their `lockctl` commands come from the page. These managers don't check for a
+//! declaration, so only the order protects them, as it must for calls without `"refuse"`.
 
 use std::future::pending;
 use std::sync::{Arc, Mutex};
@@ -7,19 +8,23 @@ use std::sync::{Arc, Mutex};
 use lockruntime::{LockError, LockManager, distributed_lock};
 use tests::lockctl::{Output, lockctl};
 use tests::server::Folder;
-use tests::{RedisServer, calls, timing};
+use tests::wire::{APP, ENVIRONMENT};
+use tests::{RedisServer, calls, timing, wire};
 use tokio::task::JoinSet;
 
 use super::Site;
 
 const PAGE: &str = include_str!("../../../lockruntime/src/docs/recovery.md");
+const LOST_DATA: &str = "Redis has lost its data";
+pub(super) const TWO_MASTERS: &str = "The name leads to another master";
+const FIND: &str = "Find the cause";
 pub(super) const STOP: &str = "Stop your service";
 const PREPARE: &str = "Prepare the backend";
-pub(super) const COPY: &str = "Copy from every source";
+pub(super) const COPY: &str = "Copy the results";
 pub(super) const RECORD: &str = "Record what is still missing";
 const CHECK: &str = "Check";
 pub(super) const RESOLVE: &str = "Resolve the marks";
-pub(super) const START: &str = "Start your service";
+pub(super) const START: &str = "Let payments start";
 
 /// This boleto is paid before the incident, but its client has missed the response.
 pub(super) const FINISHED: u64 = 1;
@@ -84,8 +89,8 @@ pub(super) async fn pay(locks: &LockManager, bank: &Bank, id: u64) -> Result<Str
 }
 
 /// Returns the title and the text of each step.
-fn read_sections() -> impl Iterator<Item = (&'static str, &'static str)> {
-    let (_, rest) = PAGE.split_once("\n## Bringing results back\n").unwrap();
+fn read_sections(procedure: &str) -> impl Iterator<Item = (&'static str, &'static str)> + use<> {
+    let (_, rest) = PAGE.split_once(&format!("\n## {procedure}\n")).unwrap();
     let (procedure, _) = rest.split_once("\n## ").unwrap();
     procedure.split("\n### ").skip(1).map(|section| {
         let (_number, rest) = section.split_once(". ").unwrap();
@@ -93,13 +98,15 @@ fn read_sections() -> impl Iterator<Item = (&'static str, &'static str)> {
     })
 }
 
-pub(super) fn read_steps() -> Vec<&'static str> {
-    read_sections().map(|(title, _)| title).collect()
+pub(super) fn read_steps(procedure: &str) -> Vec<&'static str> {
+    read_sections(procedure).map(|(title, _)| title).collect()
 }
 
 /// Returns the arguments of each `lockctl` command in this step's code blocks.
-fn read_commands(step: &str) -> Vec<&'static str> {
-    let (_, text) = read_sections().find(|(title, _)| *title == step).unwrap();
+fn read_commands(procedure: &str, step: &str) -> Vec<&'static str> {
+    let (_, text) = read_sections(procedure)
+        .find(|(title, _)| *title == step)
+        .unwrap();
     let lines = text.lines();
     lines.filter_map(|it| it.strip_prefix("lockctl ")).collect()
 }
@@ -118,6 +125,7 @@ fn ends_with_line(output: &Output, start: &str) -> bool {
 }
 
 pub(super) struct Incident {
+    procedure: &'static str,
     pub(super) site: Site,
     /// The server that the service uses afterwards.
     pub(super) kept: RedisServer,
@@ -136,27 +144,30 @@ pub(super) struct Incident {
 impl Incident {
     /// The name leads to a second master, where one of two instances has started and pays.
     pub(super) async fn with_two_masters() -> Self {
-        Self::start(true).await
+        Self::start(TWO_MASTERS).await
     }
 
     /// The only server has died with all its data, and isn't back yet.
     async fn with_dead_server() -> Self {
-        let mut incident = Self::start(false).await;
+        let mut incident = Self::start(LOST_DATA).await;
         incident.kept.kill();
         incident.is_backend_down = true;
         incident.unanswered = vec![FINISHED, HUNG, UNLISTED];
         incident
     }
 
-    async fn start(has_second_master: bool) -> Self {
+    async fn start(procedure: &'static str) -> Self {
         let site = Site::new();
         let kept = site.start(2);
         let settled = site.manager();
         calls::connect(&settled).await;
         let mut source = None;
-        if has_second_master {
+        if procedure == TWO_MASTERS {
             source = Some(site.start(3));
             site.name.point(&[3]);
+        }
+        for server in source.iter().chain([&kept]) {
+            server.raw().declare();
         }
         let bank = Arc::new(Bank::default());
         // A manager that still ran would store this recent result again when it reconnects.
@@ -179,6 +190,7 @@ impl Incident {
         let unknown = format!("id\n{HUNG}\n{UNLISTED}\n");
         std::fs::write(files.path().join("unknown.csv"), unknown).unwrap();
         Self {
+            procedure,
             site,
             kept,
             source,
@@ -195,7 +207,9 @@ impl Incident {
     /// Runs a command of the page with the service's URL.
     fn run(&self, command: &str, more: &[&str]) -> Output {
         let fill_in = |word: &str| match word.trim_matches(['\'', '"']) {
-            "$SOURCE" => format!("redis://{}", self.source.as_ref().unwrap().address()),
+            "$SOURCE" | "$DROP" => format!("redis://{}", self.source.as_ref().unwrap().address()),
+            "$APP" | "payments" => APP.to_owned(),
+            "$ENV" | "prod" => ENVIRONMENT.to_owned(),
             file @ ("charged.csv" | "unknown.csv") => {
                 self.files.path().join(file).display().to_string()
             }
@@ -203,12 +217,15 @@ impl Incident {
         };
         let words: Vec<_> = command.split(' ').map(fill_in).collect();
         let words: Vec<_> = words.iter().map(String::as_str).collect();
-        lockctl(&self.site.url("redis"), &[&words, more].concat())
+        match &words[..] {
+            ["--url", url, words @ ..] => lockctl(url, words),
+            words => lockctl(&self.site.url("redis"), &[words, more].concat()),
+        }
     }
 
     /// Returns a step's commands, but none for `copy` if there is no source.
     fn list_commands(&self, step: &str) -> Vec<&'static str> {
-        let mut commands = read_commands(step);
+        let mut commands = read_commands(self.procedure, step);
         commands.retain(|command| self.source.is_some() || !command.contains("$SOURCE"));
         commands
     }
@@ -233,7 +250,8 @@ impl Incident {
     }
 
     fn check(&mut self) {
-        let commands = [COPY, RECORD].map(|step| self.list_commands(step)).concat();
+        let mut commands = [COPY, RECORD].map(|step| self.list_commands(step)).concat();
+        commands.retain(|command| !command.ends_with("retire"));
         let has_passed =
             |command: &&str| ends_with_line(&self.run(command, &[]), "nothing to write");
         if !commands.iter().all(has_passed) {
@@ -243,7 +261,7 @@ impl Incident {
 
     /// Resolves each listed mark that the bank can confirm.
     async fn resolve(&self) {
-        let [locks, marks] = read_commands(RESOLVE).try_into().unwrap();
+        let [locks, marks] = read_commands(self.procedure, RESOLVE).try_into().unwrap();
         let is_free = || self.run(locks, &["--json"]).json()["locks"] == serde_json::json!([]);
         timing::until("no payment is locked", timing::long_wait(), is_free).await;
         let key = format!("boleto:{HUNG}");
@@ -258,6 +276,7 @@ impl Incident {
     /// Takes one step, after which the clients retry.
     pub(super) async fn follow(&mut self, step: &str) {
         match step {
+            FIND => {}
             STOP => self.stop().await,
             PREPARE => {
                 self.site.name.point(&[2]);
@@ -265,10 +284,18 @@ impl Incident {
                     self.kept.restart();
                     self.is_backend_down = false;
                 }
+                for command in self.list_commands(step) {
+                    let output = self.run(command, &[]);
+                    assert!(command == "doctor" || output.code == 0, "{output:?}");
+                }
             }
             COPY | RECORD => {
                 for command in self.list_commands(step) {
                     let output = self.run(command, &["--write"]);
+                    if command.ends_with("retire") {
+                        assert!(ends_with_line(&output, "retired"), "{output:?}");
+                        continue;
+                    }
                     // Only a payment that still runs on the source keeps a command from finishing.
                     let is_too_early = !self.hung.is_empty() && output.code == 3;
                     assert!(
@@ -280,8 +307,11 @@ impl Incident {
             CHECK => self.check(),
             RESOLVE => self.resolve().await,
             START => {
-                let [resume] = read_commands(START).try_into().unwrap();
-                assert_eq!(self.run(resume, &[]).code, 0);
+                let [init] = self.list_commands(step).try_into().unwrap();
+                assert!(ends_with_line(&self.run(init, &[]), "declared"));
+                if let Some(source) = &self.source {
+                    assert_eq!(source.raw().left(&wire::declaration()), None);
+                }
                 self.instances = vec![self.site.manager()];
             }
             _ => panic!("the page has a new step: {step}"),
@@ -326,19 +356,33 @@ async fn recover_from_an_empty_restart(steps: Vec<&str>) -> Vec<Harm> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn the_pages_order_pays_nothing_twice_after_an_empty_restart() {
-    assert_eq!(recover_from_an_empty_restart(read_steps()).await, []);
+    assert_eq!(
+        recover_from_an_empty_restart(read_steps(LOST_DATA)).await,
+        []
+    );
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_pages_order_brings_the_real_receipts_back_from_a_source_and_retires_it() {
+    let mut incident = Incident::with_two_masters().await;
+    incident.procedure = LOST_DATA;
+    incident.kept.raw().run::<()>(&["FLUSHALL"]);
+    for step in read_steps(LOST_DATA) {
+        incident.follow(step).await;
+    }
+    assert_eq!(incident.finish().await, []);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn an_empty_server_that_returns_before_the_stop_lets_each_retry_pay() {
-    let steps = postpone(read_steps(), STOP, PREPARE);
+    let steps = postpone(read_steps(LOST_DATA), STOP, PREPARE);
     let harms = [FINISHED, HUNG, UNLISTED].map(Harm::PaidTwice);
     assert_eq!(recover_from_an_empty_restart(steps).await, harms);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn starting_before_recording_fails_the_check_and_lets_each_retry_pay() {
-    let steps = postpone(read_steps(), RECORD, START);
+    let steps = postpone(read_steps(LOST_DATA), RECORD, START);
     let harms = recover_from_an_empty_restart(steps).await;
     assert_eq!(harms[0], Harm::CheckFailed);
     assert_eq!(harms[1..], [FINISHED, HUNG, UNLISTED].map(Harm::PaidTwice));
@@ -346,7 +390,7 @@ async fn starting_before_recording_fails_the_check_and_lets_each_retry_pay() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn starting_before_resolving_a_recorded_mark_repeats_a_payment_without_refuse() {
-    let steps = postpone(read_steps(), RESOLVE, START);
+    let steps = postpone(read_steps(LOST_DATA), RESOLVE, START);
     let harms = recover_from_an_empty_restart(steps).await;
     assert_eq!(harms, [Harm::PaidTwice(HUNG)]);
 }

@@ -11,23 +11,8 @@ use super::{Site, builder};
 
 const PAGE: &str = include_str!("../../../lockruntime/src/docs/recovery.md");
 
-/// Returns the titles of the page's steps, with those of "Bringing results back" in place of the
-/// one that leads there.
 fn read_steps() -> Vec<&'static str> {
-    let mut steps = Vec::new();
-    let (_, rest) = PAGE
-        .split_once("\n## The name leads to another master")
-        .unwrap();
-    let procedure = rest.split("\n## ").next().unwrap();
-    for section in procedure.split("\n### ").skip(1) {
-        if section.contains("Follow [Bringing results back]") {
-            steps.extend(recovery::read_steps());
-        } else {
-            let heading = section.lines().next().unwrap();
-            steps.push(heading.split_once(". ").unwrap().1);
-        }
-    }
-    steps
+    recovery::read_steps(recovery::TWO_MASTERS)
 }
 
 /// Returns the pattern that follows these words on the page, with the tests' `app` and `env`.
@@ -59,7 +44,7 @@ async fn recover(steps: Vec<&str>) -> Vec<Harm> {
             "If nobody has used `NEW`, correct the name" => {
                 assert!(!list_keys(dropped).is_empty());
             }
-            "Retire a second master" => incident.site.replicate(dropped, 2),
+            "Remove the second master" => incident.site.replicate(dropped, 2),
             _ => incident.follow(step).await,
         }
     }

@@ -3,11 +3,11 @@
 //! It takes its storage from `LOCK_URL`, and the database of its transactions from `DATABASE_URL`. At the end of its input it exits without
 //! releasing its locks, like a process that crashes.
 
+mod declarations;
 mod http;
 mod invoices;
 mod lasting;
 mod locks;
-mod markers;
 mod marks;
 mod once;
 mod restoring;
@@ -53,9 +53,9 @@ async fn main() {
             }
             ["marked"] => marks::list(&manager).await,
             ["forget", id] => marks::forget(&manager, id).await,
-            ["pay-in", environment, id] => markers::pay(environment, id).await,
-            ["lose", environment] => markers::lose(environment).await,
-            ["resume", environment] => markers::resume(environment),
+            ["pay-in", environment, id] => declarations::pay(environment, id).await,
+            ["lose", environment] => declarations::lose(environment).await,
+            ["resume", environment] => declarations::resume(environment),
             ["erase", id] => lasting::erase(&manager, id).await,
             ["undo", id] => lasting::undo(&manager, id).await,
             ["migrate", url] => transaction::migrate(url).await,

@@ -39,6 +39,7 @@ use futures_util::future;
 use redis::{Cmd, Value};
 use tokio::sync::Semaphore;
 
+use super::declaration::{DeclarationRequest, DeclarationState};
 use super::export::{Entry, Export, Exported, Server};
 use super::patience::Patience;
 use super::{
@@ -583,12 +584,15 @@ impl Backend for RedisBackend {
 
     fn check_data_loss(&self) -> BoxFuture<Result<(), BackendError>> {
         let shared = Arc::clone(&self.shared);
-        Box::pin(async move { shared.check_data_loss().await })
+        Box::pin(async move { shared.require_declaration().await })
     }
 
-    fn clear_data_loss(&self) -> BoxFuture<Result<bool, BackendError>> {
+    fn request_declaration(
+        &self,
+        request: DeclarationRequest,
+    ) -> BoxFuture<Result<Option<DeclarationState>, BackendError>> {
         let shared = Arc::clone(&self.shared);
-        Box::pin(async move { shared.clear_data_loss().await })
+        Box::pin(async move { shared.request_declaration(request).await })
     }
 
     fn export_results(&self, export: Export) -> BoxFuture<Result<Exported, BackendError>> {

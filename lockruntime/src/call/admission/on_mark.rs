@@ -67,8 +67,11 @@ pub(super) async fn check_marks(
             // Invariant 3.
             let key = lock.first();
             let record = &key.acquisition.spec.record;
-            let checked = lookup.ask(record, |backend, _| backend.check_data_loss());
-            checked.await.map_err(|error| lookup.fail(key, error))?;
+            let checks = watchdog.checks_data_loss(record);
+            if checks.map_err(|error| lookup.fail(key, error))? {
+                let checked = lookup.ask(record, |backend, _| backend.check_data_loss());
+                checked.await.map_err(|error| lookup.fail(key, error))?;
+            }
         }
         Ok::<(), LockError>(())
     };

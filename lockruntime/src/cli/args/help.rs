@@ -88,6 +88,31 @@ become a replica, or after three failed comparisons in a row.
 
 Exit code 4: there is a problem, or something couldn't be checked.";
 
+pub(super) const INIT: &str = "\
+A new Redis looks exactly like one that has lost its data. So on one Redis and on Sentinel, calls
+with on_interrupted = \"refuse\" or on_mark = \"refuse\" only start once you have declared the
+server for their app and env. Plain locks and other backends need no declaration.
+
+Run it now if your service has never made a real payment in this environment, or if this server
+still has all of its results and marks, as in an upgrade.
+
+Otherwise, first bring those back with `copy` and `record`, by the steps under \"Redis has lost its
+data\" in the manual's page Recovery. After this command, a retry whose result is still missing
+pays again. Never put it into a script that starts or deploys your service, because it would hide
+every loss.
+
+It waits for the replicas, and running instances go on at once. With --json, `wasStopped` says
+whether the server was undeclared, and `server` is null on a backend that needs no declaration.";
+
+pub(super) const RETIRE: &str = "\
+Any server that was ever declared lets payments start. So when you move to another server, app or
+env, retire the old one, or an instance that is rolled back to it pays again. Run this with the old
+URL before the last `copy`, and `init` with the new one after it.
+
+It waits for the replicas, and for one more second. After that, no call with \"refuse\" starts
+there, while those that are running finish. Results, marks and plain locks stay, and `init` undoes
+it. The JSON is that of `init`.";
+
 pub(super) const SWEEP: &str = "\
 You can run this beside your service, because it commits every 1,000 rows, and skips rows that a
 call has locked.";

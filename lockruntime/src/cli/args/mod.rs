@@ -24,7 +24,7 @@ Examples:
   lockctl resolve --help                           how to record an attempt's outcome
   lockctl copy --from redis://old-host:6379        which results of another Redis are missing
   lockctl record --help                            how to store lost results from a CSV file
-  lockctl resume --help                            how to go on after Redis has lost its data
+  lockctl init --help                              how to declare a Redis, so that payments start
   lockctl doctor                                   check the backend's configuration
   lockctl sweep --database postgres://host/shop    delete the expired rows of `within`
   lockctl ls --json | jq '.locks[] | select(.waiting > 0)'
@@ -33,7 +33,8 @@ Exit codes:
   0  success
   1  the backend couldn't be reached, or the output couldn't be written
      (ls, results: the list is incomplete; watch: the backend never replied;
-     copy, record: a key or a server failed, or the output was closed, so repeat the command)
+     copy, record: a key or a server failed, or the output was closed, so repeat the command;
+     init, retire: the replicas haven't confirmed the change, so repeat the command)
   2  invalid command line, no app or env, or a command that needs a backend on none://
      (copy, record: or a refused source, target or file)
   3  show: the lock has no holder and no waiters
@@ -209,18 +210,12 @@ Exit code 3: there is no stored result.")]
     Copy(CopyArguments),
     /// Store a result or a mark of `once` for each row of a CSV file, when no server has them any more
     Record(RecordArguments),
-    /// Let calls with on_interrupted = "refuse" go on, after Redis has lost its data
-    #[command(after_help = "\
-These calls stop when one Redis, or a master of Sentinel, lacks the data under which an instance has
-paid. First bring the results back with `copy` and `record`, by the steps in the manual's page
-Recovery, because after this command a retry whose result is still missing pays again.
-
-Running instances go on within a second, without a restart. The command also covers an instance that
-connects to this server later, unless it has stayed on another server meanwhile. It applies to one
-app and env, and is safe to repeat. On any other backend, it changes nothing.
-
-With --json, `wasStopped` says whether an instance had reported a loss.")]
-    Resume,
+    /// Declare a Redis for one app and env, so that calls with "refuse" start on it
+    #[command(visible_alias = "resume", after_help = help::INIT)]
+    Init,
+    /// Keep calls with "refuse" off a Redis, app or env that you leave
+    #[command(after_help = help::RETIRE)]
+    Retire,
     /// Print the SQL that `within`, `transaction` and postgres:// need
     #[command(after_help = "\
 Without a number, the SQL skips the migrations that are already applied, so it is safe to repeat,
@@ -304,7 +299,8 @@ impl Command {
             | Self::Resolve { .. }
             | Self::Copy(_)
             | Self::Record(_)
-            | Self::Resume
+            | Self::Init
+            | Self::Retire
             | Self::Schema { .. }
             | Self::Bench { .. }
             | Self::Serve(_)

@@ -8,7 +8,7 @@ use std::io;
 use super::interrupted::{self, write_marks_elsewhere};
 use super::locks::hint;
 use super::render::clean;
-use super::{NOT_HELD, Outcome, SUCCESS, Screen, advice};
+use super::{NOT_HELD, Outcome, SUCCESS, Screen, advice, declaration};
 use crate::manager::LockManager;
 use crate::report::{self, label};
 use fetch::KeyState;
@@ -61,6 +61,7 @@ pub(super) async fn show(
         print::write_summary(locks, key, &state, database, screen)?;
         print::write_details(key, &state, screen)?;
         if found_nothing && locks.has_storage() {
+            declaration::write_note(locks, screen).await?;
             write_escaped_marks(locks, key, screen).await?;
             hint(locks, key, "show", screen).await?;
             write_marks_elsewhere(locks, key, screen).await?;

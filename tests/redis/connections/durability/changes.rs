@@ -48,6 +48,7 @@ async fn keep_paying(locks: &LockManager, disturb: impl FnOnce()) {
 async fn a_pass_ends_with_a_restart_without_the_setting() {
     let mut server = RedisServer::start();
     let raw = server.raw();
+    raw.declare();
     raw.run::<()>(&["CONFIG", "SET", "appendonly", "yes"]);
     await_rewrite(&raw).await;
     let locks = manager(&server.url());
@@ -114,7 +115,7 @@ async fn a_sentinel_failover_between_durable_servers_fails_no_call() {
     for server in sentinel.servers() {
         await_rewrite(&server.raw()).await;
     }
-    let locks = manager(&sentinel.url_in("durability"));
+    let locks = manager(&sentinel.url_in(tests::wire::ENVIRONMENT));
     keep_paying(&locks, || sentinel.server(0).kill()).await;
     locks.scope(pay(1)).await.unwrap();
 }
@@ -134,9 +135,10 @@ async fn a_failover_to_a_replica_without_a_file_stops_the_calls_and_logs_why() {
 
     let mut sentinel = Sentinel::start();
     let raw = sentinel.servers()[0].raw();
+    raw.declare();
     raw.run::<()>(&["CONFIG", "SET", "appendonly", "yes"]);
     await_rewrite(&raw).await;
-    let locks = manager(&sentinel.url_in("durability"));
+    let locks = manager(&sentinel.url_in(tests::wire::ENVIRONMENT));
     locks.scope(pay(1)).await.unwrap();
     sentinel.server(0).kill();
     await_connection(&locks).await;

@@ -131,7 +131,8 @@ async fn a_statement_keeps_the_other_checks_on_and_also_applies_to_a_client() {
     let server = RedisServer::with(settings);
     let client = redis::Client::open(format!("redis://{}", server.address())).unwrap();
     let builder = calls::patient(LockManager::builder().client(&client));
-    let builder = builder.app("shop").environment("prod");
+    let builder = builder.app(tests::wire::APP);
+    let builder = builder.environment(tests::wire::ENVIRONMENT);
     let locks = builder.assume_appendfsync_always().build().unwrap();
     locks.scope(pay(1)).await.unwrap();
 }

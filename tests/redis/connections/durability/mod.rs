@@ -1,7 +1,7 @@
 //! A call that refuses needs a Redis that keeps its data.
 
 mod changes;
-mod data_loss;
+mod declarations;
 mod fsync;
 mod grants;
 mod new_connections;
@@ -111,6 +111,7 @@ const DOCTORS_REFUSAL: &str = "on_interrupted = \"refuse\" fail";
 #[tokio::test(flavor = "multi_thread")]
 async fn without_an_append_only_file_a_call_that_refuses_fails_until_the_server_is_corrected() {
     let server = RedisServer::start();
+    server.raw().declare();
     let locks = manager(&server.url());
     let advice = assert_refused(&locks, 1).await;
     let ways = [
@@ -140,6 +141,7 @@ async fn a_policy_that_evicts_keys_is_refused_even_without_a_limit() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_file_counts_only_when_its_first_rewrite_has_ended() {
     let server = RedisServer::start();
+    server.raw().declare();
     let raw = server.raw();
     stall_rewrites(&raw);
     raw.run::<()>(&["CONFIG", "SET", "appendonly", "yes"]);

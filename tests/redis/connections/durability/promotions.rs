@@ -2,7 +2,7 @@
 
 use lockruntime::LockManager;
 use tests::server::{Raw, Settings};
-use tests::{RedisServer, timing, wire};
+use tests::{RedisServer, timing};
 
 use super::changes::await_connection;
 use super::{DOCTORS_REFUSAL, assert_not_started, await_rewrite, doctor, manager, pay};
@@ -30,9 +30,7 @@ impl Server {
             raw.run::<()>(&["SET", &format!("other:{number}"), "1"]);
         }
         // Without this, the resync would be a loss of data.
-        if let Some(id) = self.raw.run::<Option<String>>(&["GET", &wire::marker()]) {
-            raw.run::<()>(&["SET", &wire::marker(), &id]);
-        }
+        raw.declare();
         self.delay_each_key("100000");
         let port = master.port().to_string();
         self.raw.run::<()>(&["REPLICAOF", "127.0.0.1", &port]);

@@ -3,7 +3,7 @@
 //! The supervisor's task sends all requests that have arrived as one batch, in one round trip:
 //!
 //! ```text
-//! ZSCORE for each mark ──► one write ──► WAIT n ──► CLUSTER SLOTS ──► INFO replication
+//! GET the declaration ──► ZSCORE for each mark ──► one write ──► WAIT n ──► CLUSTER SLOTS ──► INFO replication
 //! ```
 //!
 //! 1. `ZSCORE` proves that this server has the mark, whichever server has granted the lock.
@@ -66,8 +66,8 @@ impl Supervisor {
         receiver.await.unwrap_or(Err(Unconfirmed::OtherMaster))
     }
 
-    /// Waits until the current connection's server has passed the check of durability, and a
-    /// failover would keep this mark.
+    /// Waits until the current connection's server has passed the check of durability, is declared,
+    /// and a failover would keep this mark.
     pub(super) async fn confirm_mark(&self, mark: &Written) -> Result<(), Unconfirmed> {
         let pass = self.durability.pass().ok_or(Unconfirmed::OtherMaster)?;
         if pass.is_alone {
@@ -75,7 +75,7 @@ impl Supervisor {
         } else {
             self.confirm(mark).await?;
         }
-        if !self.durability.admit(&pass) {
+        if pass.connection.was_replaced() {
             return Err(Unconfirmed::OtherMaster);
         }
         Ok(())
@@ -85,10 +85,11 @@ impl Supervisor {
     async fn find_mark(&self, mark: &Written) -> Result<(), Unconfirmed> {
         let connection = self.current().ok_or(Unconfirmed::OtherMaster)?;
         let command = build_lookup(mark);
-        match connection
-            .within(WAIT_LIMIT, connection.send(&command))
-            .await
-        {
+        let lookup = connection.within(WAIT_LIMIT, connection.send(&command));
+        let declared = self.durability.require_declaration(&connection);
+        let (score, declared) = future::join(lookup, declared).await;
+        declared.map_err(Unconfirmed::Failed)?;
+        match score {
             Some(Ok(score)) => check_lookup(mark, &score, connection.address()),
             Some(Err(error)) => Err(explain(connection.address(), error)),
             None => Err(Unconfirmed::OtherMaster),
@@ -193,7 +194,16 @@ impl<'a> Batches<'a> {
             return Ok(false);
         };
         let address = self.connection.address();
-        let mut commands = Pipeline::with_capacity(batch.len() + 4);
+        let mut commands = Pipeline::with_capacity(batch.len() + 5);
+        // Only payments need the declaration, because `lockctl` also writes to an undeclared server.
+        let has_payment = batch.iter().any(Request::is_payment);
+        let declaration = match self.supervisor.durability.declaration.get() {
+            Some(declaration) if has_payment => Some(declaration),
+            Some(_) | None => None,
+        };
+        if let Some(declaration) = declaration {
+            commands.add_command(declaration.build_read());
+        }
         for request in &*batch {
             commands.add_command(build_lookup(&request.written));
         }
@@ -219,13 +229,21 @@ impl<'a> Batches<'a> {
         }
         commands.cmd("INFO").arg("replication");
 
+        let asked_at = clock::now();
         let replies = self.side.send(&commands, limit).await?;
         let mut replies = replies.ok_or_else(|| closed(address))?.into_iter();
         let mut next = || replies.next().unwrap_or(Value::Nil);
+        let declared = declaration.map_or(Ok(()), |declaration| {
+            declaration.require(declaration.record(self.connection, asked_at, Ok(next())))
+        });
         // Invariant 1.
         let mut has_last = false;
         for request in std::mem::take(batch) {
-            let found = check_lookup(&request.written, &next(), address);
+            let score = next();
+            let found = match &declared {
+                Err(error) if request.is_payment() => Err(Unconfirmed::Failed(error.again())),
+                Ok(()) | Err(_) => check_lookup(&request.written, &score, address),
+            };
             has_last = found.is_ok();
             match found {
                 Ok(()) => batch.push(request),

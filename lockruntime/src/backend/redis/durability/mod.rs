@@ -1,5 +1,5 @@
-//! Finds out from `INFO` and `CONFIG GET` whether a master keeps the results and marks of `once`,
-//! and from its [`marker`] whether it still has them.
+//! Finds out from `INFO` and `CONFIG GET` whether a master keeps the results and marks of `once`.
+//! Its [`declaration`] shows whether it still has them.
 //!
 //! Each supervisor has a [`Monitor`], which sends nothing until a call that refuses has started it.
 //!
@@ -19,10 +19,10 @@
 //!    count as alone if it was promoted, or once any look has seen a replica.
 
 mod confirmations;
-mod data_loss;
+mod declaration;
+mod declaring;
 pub(super) mod fsync;
 mod laggard;
-mod marker;
 mod monitoring;
 pub(super) mod permissions;
 pub(super) mod promotion;
@@ -39,18 +39,16 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use futures_util::future::join3;
+use futures_util::future::join;
 use redis::{Cmd, FromRedisValue, RedisResult, Value};
 use tokio::sync::watch;
 
 use super::connect::{Connection, Liveness, SideConnection};
 use super::{info, server_error};
 use crate::backend::{BackendError, BackendErrorKind};
-use crate::health::Finding;
 use crate::os::clock::{self, Moment};
-use crate::telemetry::{self, Event};
+use declaration::Declaration;
 use fsync::Fsync;
-use marker::{Marker, Sighting};
 use verdict::{Earlier, Verdict};
 
 const REPLY_LIMIT: Duration = Duration::from_secs(1);
@@ -76,7 +74,7 @@ pub(super) struct Monitor {
     /// Invariant 6.
     expects_replicas: AtomicBool,
     /// Only a server that has all keys has one.
-    marker: OnceLock<Marker>,
+    declaration: OnceLock<Declaration>,
 }
 
 /// What the looks at the server of one connection share.
@@ -93,8 +91,6 @@ pub(super) struct Looks<'a> {
     side_failure: Option<BackendError>,
     /// Whether the next look comes soon, and repeats `CONFIG GET`.
     asks_again_soon: bool,
-    /// Whether the log has the problem that the last look found with the marker.
-    has_reported_marker: bool,
 }
 
 impl<'a> Looks<'a> {
@@ -107,7 +103,6 @@ impl<'a> Looks<'a> {
             fsync: None,
             side_failure: None,
             asks_again_soon: false,
-            has_reported_marker: false,
         }
     }
 
@@ -132,19 +127,6 @@ impl<'a> Looks<'a> {
         }
     }
 
-    /// Logs a problem with the marker once, because a process without calls would say nothing.
-    fn report_marker(&mut self, problem: Option<&BackendError>) {
-        if let Some(problem) = problem
-            && !self.has_reported_marker
-        {
-            telemetry::emit(&Event::Found {
-                address: self.connection.address(),
-                finding: &Finding::other(problem.to_string()),
-            });
-        }
-        self.has_reported_marker = problem.is_some();
-    }
-
     /// Closes the side connection before a long pause.
     pub(super) fn rest(&mut self) {
         if !self.asks_again_soon {
@@ -157,8 +139,7 @@ impl<'a> Looks<'a> {
 pub(super) struct Pass {
     connection: Arc<Liveness>,
     /// The URL names this server, and it has no replica.
-    pub(super) is_alone: bool,
-    marker: Option<Sighting>,
+    is_alone: bool,
 }
 
 /// The latest look that gave a verdict.
@@ -166,7 +147,6 @@ struct Look {
     connection: Arc<Liveness>,
     /// The error for calls, unless the server has passed.
     problem: Option<BackendError>,
-    marker: Option<Sighting>,
     /// Invariant 5.
     is_alone: bool,
     since: Moment,
@@ -186,9 +166,9 @@ impl Look {
 }
 
 impl Monitor {
-    /// Makes each look compare the marker of the locks whose records start with `prefix`.
-    pub(super) fn use_marker(&self, prefix: &str) {
-        self.marker.get_or_init(|| Marker::new(prefix));
+    /// Makes calls that refuse need the declaration of the locks whose records start with `prefix`.
+    pub(super) fn use_declaration(&self, prefix: &str) {
+        self.declaration.get_or_init(|| Declaration::new(prefix));
     }
 
     pub(super) fn start(&self) {
@@ -211,31 +191,15 @@ impl Monitor {
         Some(Pass {
             connection: Arc::clone(&look.connection),
             is_alone: look.is_alone,
-            marker: look.marker.clone(),
         })
     }
 
-    /// Returns whether a payment may start whose mark was confirmed after `pass`, and then
-    /// remembers its marker. Call this on the looks' thread, so that none can come in between.
-    pub(super) fn admit(&self, pass: &Pass) -> bool {
-        if pass.connection.was_replaced() {
-            return false;
-        }
-        if let Some((marker, sighting)) = self.marker.get().zip(pass.marker.as_ref()) {
-            marker.remember(sighting);
-        }
-        true
-    }
-
-    /// Invariant 5, for a call that started at `since`. The first payment under a marker has to go
-    /// through [`admit`](Self::admit).
+    /// Invariant 5, for a call that started at `since`.
     pub(super) fn is_safe_at_once(&self, since: Moment) -> bool {
         let latest = self.latest.borrow();
-        latest.as_ref().is_some_and(|look| {
-            let marker = self.marker.get().zip(look.marker.as_ref());
-            let is_remembered = marker.is_none_or(|(marker, seen)| marker.remembers(seen));
-            look.is_pass() && look.is_alone && since > look.since && is_remembered
-        })
+        let look = latest.as_ref();
+        look.is_some_and(|look| look.is_pass() && look.is_alone && since > look.since)
+            && self.declaration.get().is_none_or(Declaration::is_trusted)
     }
 
     /// Waits until the current connection has a verdict.
@@ -258,7 +222,7 @@ impl Monitor {
         looks.asks_again_soon = false;
         match connection.confirm_strict_proxy().await {
             Some(true) => {
-                self.record(looks, "", Ok(None));
+                self.record(looks, "", None);
                 return PAUSE_BEHIND_STRICT_PROXY;
             }
             Some(false) => {
@@ -270,7 +234,7 @@ impl Monitor {
             None => {
                 looks.renew_fsync().await;
                 if let Some(failure) = looks.side_failure.take() {
-                    self.record(looks, "", Err(failure));
+                    self.record(looks, "", Some(failure));
                 }
             }
         }
@@ -289,29 +253,15 @@ impl Monitor {
 
     /// Sends the questions at once, and returns whether their answers gave a verdict.
     async fn look(&self, looks: &mut Looks<'_>) -> bool {
-        let connection = looks.connection;
-        let comparison = async {
-            match self.marker.get() {
-                Some(marker) => Some(marker.compare(connection).await?.map(Some)),
-                None => Some(Ok(None)),
-            }
-        };
-        let answers = join3(read_info(connection), comparison, looks.renew_fsync());
-        let (Some(text), Some(marker), ()) = answers.await else {
+        let (Some(text), ()) = join(read_info(looks.connection), looks.renew_fsync()).await else {
             return false;
         };
-        looks.report_marker(marker.as_ref().err());
-        self.record(looks, &text, marker)
+        self.record(looks, &text, None)
     }
 
-    /// Returns whether there is a verdict. An error in `marker` becomes that verdict, whatever the
-    /// reply to `INFO` in `text` says.
-    fn record(
-        &self,
-        looks: &Looks<'_>,
-        text: &str,
-        marker: Result<Option<Sighting>, BackendError>,
-    ) -> bool {
+    /// Returns whether there is a verdict. A `failure` becomes that verdict, whatever the reply to
+    /// `INFO` in `text` says.
+    fn record(&self, looks: &Looks<'_>, text: &str, failure: Option<BackendError>) -> bool {
         let connection = looks.connection;
         let run_id = info::field(text, "run_id");
         let known = (self.latest.borrow().as_ref()).and_then(|look| look.known_file.clone());
@@ -321,16 +271,16 @@ impl Monitor {
             return false;
         };
         verdict.fsync = looks.fsync.as_ref().map(|(fsync, _)| fsync.clone());
-        let (marker, problem) = match marker {
-            Err(problem) => (None, Some(problem)),
+        let problem = match failure {
+            Some(failure) => Some(failure),
             // Invariant 4.
-            Ok(_) if verdict.fsync.is_none() && verdict.passes_info() => {
+            None if verdict.fsync.is_none() && verdict.passes_info() => {
                 let Some(failure) = &looks.side_failure else {
                     return false;
                 };
-                (None, Some(failure.again()))
+                Some(failure.again())
             }
-            Ok(marker) => (marker, verdict.to_result(connection.address()).err()),
+            None => verdict.to_result(connection.address()).err(),
         };
         let earlier = verdict.file.map(|file| Earlier {
             file,
@@ -347,7 +297,6 @@ impl Monitor {
             connection: Arc::clone(&connection.liveness),
             known_file: run_id.map(str::to_owned).zip(earlier).or(known),
             problem,
-            marker,
             is_alone,
             since: looks.since,
         }));

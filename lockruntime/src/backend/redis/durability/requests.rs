@@ -30,6 +30,10 @@ pub(super) struct Request {
 }
 
 impl Request {
+    pub(super) fn is_payment(&self) -> bool {
+        self.written.ticket.is_some()
+    }
+
     pub(super) fn answer(self, outcome: Result<(), Unconfirmed>) {
         // This fails if the caller is gone.
         drop(self.outcome.send(outcome));

@@ -159,7 +159,7 @@ impl Verdict {
             RETRY_REWRITE
         } else {
             "Or move to PostgreSQL, and copy your results by the steps in \
-             `lockruntime::guide::key_changes`, \"A new backend or `app`\". Or, if you accept the \
+             `lockruntime::guide::recovery`, \"Moving to another backend\". Or, if you accept the \
              risk or your provider is durable in another way, set check_durability(false) on the \
              manager's builder"
         };

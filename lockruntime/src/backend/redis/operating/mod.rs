@@ -13,6 +13,7 @@ use futures_util::future::join_all;
 
 use super::connect::Connection;
 use super::{CONNECT_LIMIT, RedisBackend, RedisShared, SNAPSHOT_TIMEOUT, keys};
+use crate::backend::declaration::DeclarationRequest;
 use crate::backend::{
     BackendError, BackendErrorKind, CheckState, InterruptedList, Inventory, Listing, ServerInfo,
 };
@@ -95,8 +96,8 @@ impl RedisShared {
         for failed in join_all(trials).await.into_iter().filter_map(Result::err) {
             health.findings.push(trial::finding(failed)?);
         }
-        let loss = self.find_data_loss().await;
-        health.findings.extend(loss.map(Finding::other));
+        let missing = self.find_missing_declaration().await;
+        health.findings.extend(missing.map(Finding::other));
         Ok(health)
     }
 
@@ -133,6 +134,23 @@ impl RedisShared {
         BackendError::new(error.kind(), format!("{error}. {}", problems.join(". ")))
     }
 
+    async fn check_declaration(&self, info: &mut ServerInfo) {
+        match self.request_declaration(DeclarationRequest::Read).await {
+            Ok(Some(state)) => match state.note {
+                Some(note) => info.add_note("data", note),
+                None => {
+                    let result = format!("declared for {}", state.names);
+                    info.add("data", CheckState::Good, result);
+                }
+            },
+            Ok(None) => {}
+            Err(error) if error.kind().is_transient() => {
+                info.add("data", CheckState::Unknown, error.to_string());
+            }
+            Err(error) => info.add("data", CheckState::Warning, error.to_string()),
+        }
+    }
+
     /// Checks each server that has locks.
     pub(super) async fn server_info(
         self: &Arc<Self>,
@@ -157,9 +175,7 @@ impl RedisShared {
                     for problem in supervisor.iter().flat_map(|it| it.list_sentinel_problems()) {
                         info.add("sentinels", CheckState::Warning, problem);
                     }
-                    if let Some(loss) = self.find_data_loss().await {
-                        info.add("data", CheckState::Warning, loss);
-                    }
+                    self.check_declaration(&mut info).await;
                     self.check_confirmation(&mut info, &address).await;
                     self.check_failover(&mut info, &connection).await;
                     match self.try_lock(&connection).await {

@@ -7,7 +7,7 @@ use tests::chaos::now;
 use tests::chaos::plan::{Kind, Planned};
 use tests::fault::Proxy;
 use tests::server::Settings;
-use tests::{timing, wire};
+use tests::timing;
 
 use super::{Clock, Node, Stage};
 
@@ -57,8 +57,7 @@ impl Stage for Standalone {
         if matches!(planned.kind, Kind::ServerRestartedEmpty | Kind::DataFlushed) {
             self.emptied = Some(Instant::now());
             // An operator decides at once, or no call that refuses would start in the rest of the run.
-            let resume = ["SET", &wire::marker(), "cleared", "EX", "86400"];
-            self.node.server.raw().run::<()>(&resume);
+            self.node.server.raw().declare();
         }
         (from, now())
     }

@@ -299,7 +299,7 @@ impl Supervisor {
     pub(crate) async fn run(&self, channel: &str, notifier: &Notifier) {
         self.channel.get_or_init(|| channel.to_owned());
         if !self.is_in_cluster() && !self.is_node {
-            self.durability.use_marker(&rights::prefix_of(channel));
+            self.durability.use_declaration(&rights::prefix_of(channel));
         }
         let supervising = self.supervise(channel, notifier);
         let watching = self.source.watch();

@@ -1,4 +1,4 @@
-//! The commands that leave a marker in each of its states. There is one marker for each `env`.
+//! The commands that leave a declaration in each of its states. There is one for each `env`.
 
 use std::env;
 use std::time::Duration;
@@ -33,15 +33,15 @@ pub(crate) async fn pay(environment: &str, id: &str) -> Value {
     json!(if has_started { "paid" } else { "stopped" })
 }
 
-/// Pays, deletes the marker, and makes the manager look for it on a new connection.
+/// Pays, deletes the declaration, and makes the manager look for it on a new connection.
 pub(crate) async fn lose(environment: &str) -> Value {
     let manager = connect(environment);
     assert!(try_payment(&manager, "before").await);
     let url = env::var("LOCK_URL").expect("the program has started with it");
     let client = redis::Client::open(url).expect("a Redis URL");
-    let marker = format!("lib_mutex_queue:{{lib_lock:tests:{environment}:}}:k");
+    let declaration = format!("lib_mutex_queue:{{lib_lock:tests:{environment}:}}:k");
     let mut commands = redis::pipe();
-    commands.del(marker);
+    commands.del(declaration);
     commands.cmd("CLIENT").arg(("KILL", "TYPE", "pubsub"));
     let mut connection = client.get_connection().expect("the server runs");
     commands.exec(&mut connection).expect("both succeed");
