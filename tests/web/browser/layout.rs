@@ -38,6 +38,8 @@ async fn long_names_wrap_so_that_nothing_scrolls_sideways() {
     let holders = format!("{}:h", wire::queue("report:monthly:2027-01"));
     let ends = (raw.time().as_millis() + 600_000).to_string();
     raw.run::<()>(&["ZADD", &holders, &ends, &shared.owner_token().to_string()]);
+    let request = locks.lock("settlement:9001").name_of(LONG_NAME);
+    let _settlement = request.acquire().await.unwrap();
     let (_lockctl, mut page) = open_lockctl(&server.url());
     page.until_text("#locks", "1 of 1 not renewed");
     page.click(&format!("{ROW} button"));
@@ -53,6 +55,9 @@ async fn long_names_wrap_so_that_nothing_scrolls_sideways() {
                 .filter(box => box.scrollWidth > box.clientWidth).map(box => box.innerText)",
         );
         assert_eq!(too_wide, json!([]), "at {width} px");
+        let key = "document.querySelector(`[data-key='settlement:9001'] button`)";
+        let is_one_line = page.evaluate(&format!("{key}.offsetHeight < 30"));
+        assert_eq!(is_one_line, true, "at {width} px");
     }
 }
 

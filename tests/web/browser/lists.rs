@@ -128,8 +128,21 @@ async fn the_list_of_marks_closes_and_a_late_reply_does_not_open_it() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs Chromium; ./tests/run --rest runs it"]
 async fn what_was_read_from_other_settings_is_cleared() {
-    let staging = LockManager::from_url("memory://?app=shop&env=staging").unwrap();
-    let production = LockManager::from_url("memory://?app=shop&env=prod").unwrap();
+    let server = RedisServer::start();
+    let url = |rest| format!("redis://{}{rest}", server.address());
+    let first = url("?app=shop&env=staging");
+    for (second, name) in [
+        (url("?app=shop&env=prod"), "env prod"),
+        (url("/1?app=shop&env=staging"), "database 1"),
+    ] {
+        restart_with_other_settings(&first, &second, name).await;
+    }
+}
+
+/// `name` is what the header shows for the second URL.
+async fn restart_with_other_settings(first: &str, second: &str, name: &str) {
+    let staging = connect(first).await;
+    let production = connect(second).await;
     let _guards = [
         hold(&staging, "pay::test").await,
         hold(&production, "pay::real").await,
@@ -150,7 +163,7 @@ async fn what_was_read_from_other_settings_is_cleared() {
     page.until_text(".holders", "Force release");
 
     restart(Dashboard::new(production));
-    page.until_text("#system", "env prod");
+    page.until_text("#system", name);
     assert_eq!(page.text("#markstate"), "");
     assert!(!page.text("#table").contains("pay::test"));
     page.until_text(ROW, "pay::real");

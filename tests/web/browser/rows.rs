@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use tests::{RedisServer, wire};
 
 use super::chromium::Chromium;
-use super::{ROW, connect, open_lockctl};
+use super::{ROW, connect, hold, open_lockctl};
 
 /// The visible text of each visible element that matches.
 pub(super) fn list_texts(page: &mut Chromium, selector: &str) -> Value {
@@ -223,4 +223,48 @@ async fn a_filter_with_many_stars_ends_beside_a_long_key() {
         filter(&mut page, &("*w".repeat(20) + end));
         assert_eq!(list_texts(&mut page, ".lock button"), shown, "{end}");
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs Chromium; ./tests/run --rest runs it"]
+async fn an_open_row_keeps_its_place_when_its_dead_holder_is_replaced() {
+    let server = RedisServer::start();
+    let locks = connect(&server.url()).await;
+    let take = async |key: &str| {
+        let request = locks.lock(key).lease(Duration::from_hours(1));
+        request.acquire().await.unwrap()
+    };
+    let keys: Vec<_> = (0..500).map(|id| format!("account:{id}")).collect();
+    let _guards = join_all(keys.iter().map(|key| take(key))).await;
+    let _dead = take("boleto:42").await;
+    let raw = server.raw();
+    raw.run::<()>(&["EXPIRE", &wire::record("boleto:42"), "600"]);
+    let (_lockctl, mut page) = open_lockctl(&server.url());
+    page.until_text(ROW, "not renewed");
+    page.click(&format!("{ROW} button"));
+    page.until_text(".holders", "none for");
+
+    // A healthy holder of this key belongs below all the others.
+    raw.run::<()>(&["DEL", &wire::record("boleto:42")]);
+    let others = connect(&server.url()).await;
+    let _next = hold(&others, "pay::next").await;
+    page.until_text(ROW, "pay::next");
+    page.until_updated("#locks");
+    assert_eq!(list_texts(&mut page, ".lock button")[0], "boleto:42");
+    page.click(&format!("{ROW} button"));
+    assert_eq!(list_texts(&mut page, ".lock button")[500], "boleto:42");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs Chromium; ./tests/run --rest runs it"]
+async fn the_marks_have_a_note_while_the_server_is_undeclared() {
+    let server = RedisServer::start_durable();
+    let (_lockctl, mut page) = open_lockctl(&server.url());
+    page.until_text("#table", "No locks are held");
+    assert!(!page.text("#interrupted").contains("declared"));
+    server.raw().run::<()>(&["FLUSHALL"]);
+    page.until_text("#interrupted", "isn't declared");
+    assert_eq!(page.evaluate("$('problem').hidden"), true);
+    server.raw().declare();
+    page.until("!$('interrupted').innerText.includes('declared')");
 }

@@ -5,7 +5,7 @@
 //    whole life. So it keeps the focus, the selection and the scrolling, and a button never comes
 //    to mean another holder.
 'use strict';
-const POLL_MS = 1000, OLD_MS = 3000, OLD_MARKS_MS = 60000, TIMEOUT_MS = 6000, MOST_MARKS = 1000;
+const POLL_MS = 1000, OLD_MS = 3000, OLD_MARKS_MS = 60000, TIMEOUT_MS = 6000, MOST_MARKS = 1000, UNBROKEN_KEY = 24;
 const BOUNDS = [10, 100, 1000, 10000, 60000, 600000, Infinity];
 const BOUND_NAMES = ['< 10 ms', '< 100 ms', '< 1 s', '< 10 s', '< 1 min', '< 10 min', 'longer'];
 const base = location.pathname.replace(/\/?$/, '/');
@@ -17,7 +17,7 @@ let about = {}, list = null, listedAt = null, failure = '';
 let backend = null;
 // The rows whose details are open, by key.
 const details = new Map();
-let marks = null, marksAt = null, marksAskedAt = null, marksStatus = '';
+let marks = null, marksAt = null, marksAskedAt = null, marksFailure = '', isReadingMarks = false;
 let pressedAt = null;
 
 // One clock stands still while the machine sleeps, and the other can be set back.
@@ -224,6 +224,8 @@ function createRow({ key, label, values }) {
     ...cells('', 'held for', 'lease left', 'waiters', 'holder', 'function', 'fencing token'));
   const row = element('tbody', '', line);
   line.dataset.key = key;
+  // The other columns wrap first, because a key of the usual length is misread if it breaks in its id.
+  button.style.minWidth = 'calc(' + Math.min(label.length, UNBROKEN_KEY) + 'ch + .7rem)';
   button.setAttribute('aria-expanded', 'false');
   button.onclick = () => {
     const opens = row.classList.toggle('open');
@@ -267,13 +269,11 @@ function renderLocks() {
   const locks = list?.locks || [], held = locks.filter(lock => lock.held);
   const matches = readFilter();
   // Each age is read at another moment, so an order by age would change with every update.
-  const hasOutcome = key => Boolean(details.get(key)?.outcome.textContent);
-  const rows = locks.filter(lock => !hasOutcome(lock.key))
+  const rows = locks.filter(lock => !details.has(lock.key))
     .sort((a, b) => stateOf(a)[2] - stateOf(b)[2] || (b.waiting > 0) - (a.waiting > 0) || byKey(a, b));
-  // An open row outlives its lock, in its place. One with the outcome of a release keeps its place
-  // in any state, or the next holder would move that outcome out of view.
+  // An open row keeps its place in any state, and outlives its lock, because somebody is reading it.
   [...$('locks').byId?.keys() || []].forEach((key, place) => {
-    if (!details.has(key) || rows.some(lock => lock.key === key)) return;
+    if (!details.has(key)) return;
     const { label, values } = details.get(key);
     rows.splice(place, 0, locks.find(lock => lock.key === key) || { key, label, values, state: 'absent' });
   });
@@ -285,6 +285,7 @@ function renderLocks() {
   set($('none'), !list ? 'Unknown: the locks have not been read yet.' : rows.length ? 'No lock matches this filter.'
     : list.gaps.length ? 'Unknown: the list is incomplete.' : 'No locks are held, and no calls are waiting.');
   set($('elsewhere'), describeElsewhere('Locks', list));
+  set($('undeclared'), list?.declarationNote || '');
   const waiting = locks.reduce((sum, lock) => sum + lock.waiting, 0), waits = locks.flatMap(lock => lock.waitsMs);
   if (list) set($('state'), (list.gaps.length ? 'at least ' : '') + held.length + ' held, ' + waiting + ' waiting');
   else if (failure) set($('state'), 'unknown');
@@ -316,7 +317,8 @@ function renderGone(matches) {
 
 // The page outlives a restart of its server, which may come back with other settings.
 function forgetOtherSystem(update) {
-  const isOther = update.app !== about.app || update.env !== about.env || (update.backend && backend && update.backend !== backend);
+  const isOther = ['app', 'env', 'database'].some(name => update[name] !== about[name])
+    || (update.backend && backend && update.backend !== backend);
   backend = update.backend || backend;
   if (!about.app || !isOther) return;
   list = listedAt = null;
@@ -331,7 +333,8 @@ async function pollLocks() {
   try {
     const update = await request('locks', TIMEOUT_MS);
     await untilUnpressed();
-    set($('system'), 'app ' + update.app + ' · env ' + update.env + (update.backend ? ' · ' + update.backend : ''));
+    const names = ['app ' + update.app, 'env ' + update.env, update.backend, update.database && 'database ' + update.database];
+    set($('system'), names.filter(Boolean).join(' · '));
     document.title = 'Locks · ' + update.app + ' · ' + update.env;
     forgetOtherSystem(update);
     about = update;
@@ -450,30 +453,32 @@ async function pollDetails() {
 // ---- Interrupted attempts
 
 async function readMarks() {
-  if (marksStatus === 'reading…') return;
-  marksStatus = 'reading…';
+  if (isReadingMarks) return;
+  isReadingMarks = true;
   renderAges();
   const asked = marksAskedAt = now();
-  let read = null, status = '';
+  let read = null, failed = '';
   try {
     // The server may have to wait for its turn to scan.
     read = await request('interrupted', TIMEOUT_MS * 50);
     read.keys.sort((a, b) => a.expiresAt.localeCompare(b.expiresAt) || byKey(a, b));
   } catch (error) {
-    status = 'failed to read the list: ' + error.message;
+    failed = error.message;
   }
   // A late reply must not open a list that was closed meanwhile.
   if (marksAskedAt !== asked) return;
   marks = read;
-  marksAt = asked;
-  marksStatus = status;
+  marksAt = failed ? now() : asked;
+  marksFailure = failed;
+  isReadingMarks = false;
   renderMarks();
   renderAges();
 }
 
 function forgetMarks() {
   marks = marksAskedAt = null;
-  marksStatus = '';
+  marksFailure = '';
+  isReadingMarks = false;
   renderMarks();
 }
 
@@ -530,8 +535,10 @@ function renderAges() {
   const count = marks && marks.keys.length + ' interrupted, read ' + ago(marksAt)
     + ". An attempt that still has its lease isn't listed, even if its process has died."
     + (marks.gaps.length ? ' The list is incomplete:' : '');
-  set($('markstate'), marksStatus || count || '', marksStatus.startsWith('failed') || marks?.gaps.length ? 'bad' : 'faint');
-  $('close').hidden = !marks && !marksStatus;
+  if (isReadingMarks) set($('markstate'), 'reading…', 'faint');
+  else if (marksFailure) set($('markstate'), 'failed to read the list ' + ago(marksAt) + ': ' + marksFailure, 'bad');
+  else set($('markstate'), count || '', marks?.gaps.length ? 'bad' : 'faint');
+  $('close').hidden = !marks && !marksFailure && !isReadingMarks;
   $('marklist').classList.toggle('old', Boolean(marks) && since(marksAt) > OLD_MARKS_MS);
 }
 

@@ -93,6 +93,7 @@ impl Scanner {
         let (app, environment) = self.locks.system();
         json!({
             "backend": latest.backend,
+            "database": self.locks.database_name(),
             "app": app,
             "env": environment,
             "mayRelease": self.may_release,
@@ -162,6 +163,10 @@ impl Scanner {
             Ok(list) => self.find_locks_elsewhere(list, &mut scans).await,
             Err(_) => Vec::new(),
         };
+        let note = match &read {
+            Ok(_) => self.locks.find_declaration_note().await,
+            Err(_) => None,
+        };
         let now = clock::now();
         scans.last_ended = Some(now);
         // An incomplete scan has waited for a server that is down, whose locks haven't ended.
@@ -180,6 +185,7 @@ impl Scanner {
                 let unbroken_since = scans.seen.watched_since(now);
                 fields.insert("unbrokenSince".to_owned(), json!(unbroken_since));
                 fields.insert("elsewhere".to_owned(), json!(elsewhere));
+                fields.insert("declarationNote".to_owned(), json!(note));
             }
             described
         });
