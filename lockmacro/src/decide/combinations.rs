@@ -30,7 +30,8 @@ pub(crate) fn check(args: &Args, errors: &mut Vec<Error>) {
     }
     if let (Some(_), Some(span)) = (args.span(Argument::Permits), args.span(Argument::Access)) {
         let message = "`permits` can't be combined with `access`: any number of readers can \
-            share a lock; remove one of them";
+            share a lock. If a writer must be alone, keep `access`, and move `permits` to a second \
+            attribute with its own key. Otherwise remove `access`";
         errors.push(Error::new(span, message));
     }
     check_once(args, errors);
@@ -49,11 +50,40 @@ fn check_within(args: &Args, errors: &mut Vec<Error>) -> bool {
     let before = errors.len();
     for (name, why) in conflicts_with_within(args) {
         let is_reported = name == Argument::Pool && args.has(Argument::Transaction);
-        let message = format!("`{name}` can't be combined with `within`: {why}; remove `{name}`");
+        let advice = advise_beside_within(args, name);
+        let message = format!("`{name}` can't be combined with `within`: {why}. {advice}");
         let span = args.span(name).filter(|_| !is_reported);
         errors.extend(span.map(|span| Error::new(span, message)));
     }
     errors.len() > before
+}
+
+/// The shortest edit that compiles is to remove the argument, so the advice for a protection or a
+/// limit must say to keep it.
+fn advise_beside_within(args: &Args, name: Argument) -> String {
+    let keep = format!("`{name}`, and write `transaction = tx, pool = db` in place of `within`");
+    let limits = [
+        Argument::Guard,
+        Argument::MaxHold,
+        Argument::MinHold,
+        Argument::MaxWaiters,
+        Argument::Reentrant,
+    ];
+    if name == Argument::OnMark {
+        format!("Keep {keep}, or this function can cancel an order that was charged")
+    } else if name == Argument::OnInterrupted && args.refuses_if_interrupted {
+        format!("Keep {keep}, or a retry can charge again")
+    } else if name == Argument::OnInterrupted {
+        format!("If all of its work is safe to repeat, remove `{name}`. Otherwise keep {keep}")
+    } else if name == Argument::Transaction || name == Argument::Pool {
+        "Remove `within`, unless your caller opens the transaction, and every function with this \
+         key has `within`"
+            .to_owned()
+    } else if limits.contains(&name) {
+        format!("If you need it, keep {keep}")
+    } else {
+        format!("Remove `{name}`")
+    }
 }
 
 /// The given arguments that `within` excludes, each with the reason.
@@ -81,12 +111,10 @@ fn why_within_excludes(argument: Argument) -> Option<&'static str> {
         Argument::Reentrant => "a transaction can always lock its own key again",
         Argument::OnInterrupted => {
             "an interrupted attempt rolls back with your transaction, and leaves no mark, so a \
-             retry repeats any work outside the database. Give such work an idempotency key, or \
-             its own function without `within`"
+             retry repeats any work outside the database"
         }
         Argument::OnMark => {
-            "marks are in the manager's backend, whose locks don't exclude this one. To share a \
-             key with a payment that leaves marks, use `transaction` in place of `within`"
+            "marks are in the manager's backend, whose locks don't exclude this one"
         }
         Argument::Transaction | Argument::Pool => {
             "`within` uses a transaction that you have opened, while `transaction` opens one from \
@@ -141,9 +169,14 @@ fn check_transaction(args: &Args, errors: &mut Vec<Error>) {
             "a transaction that loses its lock is rolled back",
         ),
     ] {
+        // Nothing would keep your own transaction from committing after a lost lock.
+        let other_way = if name == Argument::OnLost {
+            ""
+        } else {
+            ", or begin your own transaction in the function"
+        };
         let message = format!(
-            "`{name}` can't be combined with `transaction`: {why}; remove `{name}`, or begin \
-             your own transaction in the function"
+            "`{name}` can't be combined with `transaction`: {why}; remove `{name}`{other_way}"
         );
         errors.extend(
             args.span(name)
@@ -196,9 +229,11 @@ fn check_once(args: &Args, errors: &mut Vec<Error>) {
         return;
     };
     if let Some(span) = args.span(Argument::OnMark) {
-        let message = "`on_mark` can't be combined with `once`, whose `on_interrupted` already says \
-                       what a call does at a mark. Write `on_interrupted` instead, or remove \
-                       `once` if this function only shares its key with a payment";
+        let message = "`on_mark` can't be combined with `once`, because a key's marks and its one \
+                       result belong to its payment. If this function only shares that key, as a \
+                       cancellation does, keep `on_mark`, and move `once` to an inner function \
+                       with its own key, such as \"refund:<id>\". If it is the payment, keep \
+                       `once`, and write `on_interrupted = \"refuse\"` in place of `on_mark`";
         errors.push(Error::new(span, message));
     }
     if let Some(extras) = args.span(Argument::FingerprintExtra)
@@ -238,24 +273,28 @@ fn check_once(args: &Args, errors: &mut Vec<Error>) {
 /// One key made of all the others would lock none of them, and would replay the first transfer
 /// between two accounts for every later one. The result also has to commit with the writes.
 fn advise_a_key_for_once(args: &Args) -> String {
-    let (place, within) = if let Some(tx) = &args.transaction {
-        (
+    let on_top = "a second attribute on top of this one";
+    let refuse = ", on_interrupted = \"refuse\"";
+    let (moved, place, others) = match (&args.transaction, &args.within) {
+        // `within` has no marks, and a result must not be stored before its transaction commits.
+        (Some(tx), _) if args.refuses_if_interrupted => (
+            "`once`, `on_interrupted`, `transaction` and `pool`",
+            on_top.to_owned(),
+            format!("{refuse}, transaction = {tx}, pool = db"),
+        ),
+        (Some(tx), _) => (
+            "`once`",
             format!("an inner function that takes `{tx}` and does the work"),
             format!(", within = {tx}"),
-        )
-    } else {
-        let within = args
-            .within
-            .as_ref()
-            .map(|tx| format!(", within = {}", tx.to_token_stream()));
-        (
-            "a second attribute on top of this one".to_owned(),
-            // outside of a transaction, a crash can leave a transfer half done
-            within.unwrap_or_else(|| ", on_interrupted = \"refuse\"".to_owned()),
-        )
+        ),
+        (None, Some(tx)) => (
+            "`once`",
+            on_top.to_owned(),
+            format!(", within = {}", tx.to_token_stream()),
+        ),
+        // outside of a transaction, a crash can leave a transfer half done
+        (None, None) => ("`once`", on_top.to_owned(), refuse.to_owned()),
     };
-    let has_transaction = args.transaction.is_some() || args.within.is_some();
-    let ttl = if has_transaction { "24h" } else { "forever" };
     let manager = if args.has(Argument::Manager) {
         ", with the same `manager`"
     } else {
@@ -263,8 +302,51 @@ fn advise_a_key_for_once(args: &Args) -> String {
     };
     format!(
         "`once` requires a single key that identifies the user and the request; keep these \
-         keys here, and move `once` to {place}: `#[distributed_lock(key = \
-         \"transfer:<user>:<id>\", once = \"{ttl}\", fingerprint = (&from, &to, \
-         &amount){within})]`{manager}"
+         keys here, and move {moved} to {place}: `#[distributed_lock(key = \
+         \"transfer:<user>:<id>\", once = \"forever\", fingerprint = (&from, &to, \
+         &amount){others})]`{manager}"
     )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn no_advice_removes_a_protection() {
+        let refuse = "once = 'forever', on_interrupted = 'refuse'";
+        let transaction = "and write `transaction = tx, pool = db` in place of `within`";
+        for (arguments, words) in [
+            (
+                "key = 'a', within = tx, on_mark = 'refuse'".to_owned(),
+                format!("Keep `on_mark`, {transaction}"),
+            ),
+            (
+                format!("key = 'a', within = tx, {refuse}"),
+                format!("Keep `on_interrupted`, {transaction}"),
+            ),
+            (
+                "key = 'a', within = tx, min_hold = '1s'".to_owned(),
+                format!("keep `min_hold`, {transaction}"),
+            ),
+            (
+                "key = 'a', once = '1h', on_mark = 'refuse'".to_owned(),
+                "keep `on_mark`, and move `once`".to_owned(),
+            ),
+            (
+                format!("key = ['a', 'b'], transaction = tx, pool = db, {refuse}"),
+                "on_interrupted = \"refuse\", transaction = tx".to_owned(),
+            ),
+        ] {
+            let mut errors = Vec::new();
+            let tokens = arguments.replace('\'', "\"").parse().unwrap();
+            check(&Args::parse(tokens, &mut Vec::new()), &mut errors);
+            let [error] = &errors[..] else {
+                panic!("{arguments}: {errors:?}");
+            };
+            let message = error.to_string();
+            assert!(message.contains(&words), "{arguments}: {message}");
+            assert!(!message.to_lowercase().contains("remove"), "{message}");
+        }
+    }
 }

@@ -135,7 +135,12 @@ fn advise_within(args: &Args, edit: &str, is_ruled_out: bool) -> String {
     if !cfg!(feature = "transaction") {
         steps.push("enable lockruntime's feature for your client, such as `sqlx-0_9`".to_owned());
     }
-    steps.join("; ")
+    format!(
+        "{}. If a function without `within` locks this key too, the two wouldn't exclude each \
+         other, so {} instead",
+        steps.join("; "),
+        MOVE_THE_LOCK.to_lowercase()
+    )
 }
 
 fn is_stored_before_commit(upper: &Args, lower: &Args) -> bool {

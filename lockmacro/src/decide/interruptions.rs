@@ -14,6 +14,10 @@ use crate::parse::argument::Argument;
 pub(super) fn check(args: &Args, body: &TokenStream) -> Option<Mistake> {
     let effect = find_effect(body.clone());
     if args.has(Argument::Within) {
+        // That combination is already reported, with an edit that keeps the refusal.
+        if args.refuses_if_interrupted {
+            return None;
+        }
         return Some(Mistake::unless(
             "the effect belongs to a caller with `once` and `on_interrupted`",
             Check::EffectOfCaller,
@@ -33,8 +37,11 @@ pub(super) fn check(args: &Args, body: &TokenStream) -> Option<Mistake> {
             Check::EffectOfCaller,
             effect?,
             "`start_effect` protects nothing here, because `on_mark` only reads marks, and leaves \
-             none: after a timeout or a crash, a retry repeats the effect. Write \
-             `once = \"forever\", on_interrupted = \"refuse\"` in place of `on_mark`",
+             none: after a timeout or a crash, a retry repeats the effect. If this function only \
+             shares its key with a payment, as a cancellation does, keep `on_mark`, and give that \
+             work its own function and key: `#[distributed_lock(key = \"refund:<id>\", once = \
+             \"forever\", on_interrupted = \"refuse\")]`. Only the key's payment itself takes \
+             `once` and `on_interrupted` in place of `on_mark`",
         ));
     }
     let once = args.span(Argument::Once)?;
@@ -179,6 +186,11 @@ mod tests {
             ("once = '1h', within = tx", "", ""),
             ("once = '1h', within = tx", effect, "protects nothing"),
             ("within = tx", effect, "protects nothing"),
+            (
+                "once = 'forever', on_interrupted = 'refuse', within = tx",
+                effect,
+                "",
+            ),
             ("once = '1h', on_interrupted = 'run'", "", ""),
             ("once = '1h', on_interrupted = 'refuse'", effect, ""),
             (
@@ -193,7 +205,7 @@ mod tests {
             ),
             ("lease = '1s'", effect, ""),
             ("on_mark = 'refuse'", "", ""),
-            ("on_mark = 'refuse'", effect, "only reads marks"),
+            ("on_mark = 'refuse'", effect, "keep `on_mark`"),
             ("on_mark = 'run'", spawned, "only reads marks"),
             ("once = '1h', on_mark = 'run'", effect, ""),
         ] {

@@ -73,7 +73,7 @@ fn not_async(signature: &Signature, body: Option<&Body>, needs_result: bool) -> 
     } else {
         "If no async code calls it, you can instead remove the attribute, and wrap the body in \
          `locks.lock(&lockruntime::key!(\"…\")).blocking_run(|| …)?`, where `locks` is your \
-         `LockManager`. Options such as `lease` and `wait` are methods there"
+         `LockManager`. Keep each option, such as `wait` or `on_mark`, as a method there"
     };
     Error::new(
         signature.fn_token.span,
