@@ -357,10 +357,16 @@ async fn contention_is_counted_and_causes_no_warning() {
     tidy::end(&server, "contended", timing::lease(), 1).await;
 }
 
-/// Installs the exporter for the feature `metrics`, once per process.
+/// Installs the exporter for `metrics` 0.24, once per process.
 pub(crate) fn install_older_exporter() -> &'static older::PrometheusHandle {
     static HANDLE: OnceLock<older::PrometheusHandle> = OnceLock::new();
     HANDLE.get_or_init(|| older::PrometheusBuilder::new().install_recorder().unwrap())
+}
+
+#[test]
+fn the_feature_metrics_serves_both_versions() {
+    let manifest = include_str!("../../lockruntime/Cargo.toml");
+    assert!(manifest.contains("\nmetrics = [\"metrics-0_24\", \"metrics-0_25\"]\n"));
 }
 
 #[tokio::test]

@@ -5,9 +5,9 @@ mod background_event;
 mod cut_off;
 mod event;
 mod log_limit;
-#[cfg(any(feature = "metrics", feature = "metrics-0_25"))]
+#[cfg(any(feature = "metrics-0_24", feature = "metrics-0_25"))]
 mod metrics;
-#[cfg(not(any(feature = "metrics", feature = "metrics-0_25")))]
+#[cfg(not(any(feature = "metrics-0_24", feature = "metrics-0_25")))]
 mod metrics {
     //! Does nothing, for builds without this feature.
     pub(super) fn event(_: &super::Event<'_>) {}
