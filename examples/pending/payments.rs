@@ -134,8 +134,9 @@ pub async fn create(
     Ok(id)
 }
 
-/// Takes a payment one step further. The webhook and the job call this.
-#[distributed_lock(key = "payment:<id>", wait = "2s")]
+/// Takes a payment one step further. The webhook and the job call this. It doesn't wait for the
+/// lock, because the bank may only answer a payment once its webhook has returned.
+#[distributed_lock(key = "payment:<id>", mode = "reject")]
 pub async fn advance(db: &PgPool, bank: &Bank, id: &str) -> Result<(), PayError> {
     if load(db, id).await?.state == State::New {
         return send_if_new(db, bank, id).await;

@@ -65,6 +65,8 @@ impl IntoResponse for PayError {
                 tracing::warn!(error = ?self, "the request failed");
                 StatusCode::SERVICE_UNAVAILABLE
             }
+            // The payment is still being sent, and this status makes the bank repeat its webhook.
+            Self::Lock(ref error) if error.is_busy() => StatusCode::SERVICE_UNAVAILABLE,
             Self::Lock(error) => return error.into_response(),
         };
         (status, self.to_string()).into_response()

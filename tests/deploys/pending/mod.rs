@@ -17,10 +17,12 @@ mod site;
 use std::collections::BTreeSet;
 use std::process::Command;
 
+use axum::Json;
+use axum::extract::Path;
 use axum::http::StatusCode;
 use axum::middleware::{Next, from_fn};
 use futures_util::future::join_all;
-use lockruntime::LockManager;
+use lockruntime::{LockError, LockManager};
 use tests::timing;
 
 use bank::Status;
@@ -192,6 +194,46 @@ async fn an_error_status_or_an_empty_lookup_frees_no_money() {
         assert_eq!(site.list_flagged().await, [&*id]);
         assert_eq!(site.books().sent, [id]);
     }
+}
+
+/// The bank only answers the payment once its webhook has returned.
+async fn check_early_webhook(mut site: Site) {
+    let (sender, mut requests) = tokio::sync::mpsc::unbounded_channel();
+    let send = async move |Path(id): Path<String>, _body: String| {
+        let (answer, answered) = tokio::sync::oneshot::channel();
+        sender.send((id, answer)).unwrap();
+        Json::<Status>(answered.await.unwrap())
+    };
+    let route = axum::routing::post(send).get(async || Json(Status::Paid));
+    let bank = site::serve(axum::Router::new().route("/payments/{id}", route)).await;
+    site.use_bank_at(bank).await;
+
+    let webhook = async {
+        let (id, answer) = requests.recv().await.unwrap();
+        assert_eq!(site.send_event(&id, Status::Paid).await, 503);
+        // A call that had waited would fail with `WaitTimedOut`.
+        let refused = site.locks.scope(advance(&site.db, &site.bank, &id)).await;
+        std::assert_matches!(refused, Err(PayError::Lock(LockError::Busy { .. })));
+        answer.send(Status::Pending).unwrap();
+    };
+    let (id, ()) = tokio::join!(site.pay(1, "a", BOLETO), webhook);
+    let id = id.unwrap();
+    assert_eq!(site.send_event(&id, Status::Paid).await, 200);
+    assert_eq!(site.read(&id).await, (Paid, 900));
+}
+
+#[tokio::test]
+async fn a_webhook_that_overtakes_the_banks_answer_does_not_wait() {
+    check_early_webhook(Site::start().await).await;
+}
+
+#[tokio::test]
+async fn a_webhook_that_overtakes_the_banks_answer_does_not_wait_on_redis() {
+    let redis = tests::RedisServer::start();
+    let mut site = Site::start().await;
+    site.locks = redis.manager();
+    tests::calls::connect(&site.locks).await;
+    check_early_webhook(site).await;
 }
 
 #[tokio::test]
