@@ -33,7 +33,7 @@ pub enum Resolution<T> {
     /// The work was done, so retries get this value.
     Done(T),
     /// The work wasn't done and never will be, so a retry runs the function. A lookup that finds
-    /// nothing doesn't prove this.
+    /// nothing doesn't prove this, and neither does a webhook, which may be about an earlier attempt.
     NotDone,
 }
 
@@ -132,7 +132,8 @@ impl LockManager {
     /// * [`Resolution::NotDone`] lets the next call run the function. **Never return it just
     ///   because a lookup finds nothing**: the request may still arrive, and a lookup can lag or
     ///   leave out scheduled payments. It needs a person's decision, or a bank's guarantee, such as
-    ///   a cancellation by your reference.
+    ///   a cancellation by your reference. That answer must be about the marked attempt, so never
+    ///   take it from a webhook, which may report the decline of an earlier one.
     /// * An `Err` means that the outcome is still unknown. It keeps the mark, and so does a crash.
     ///
     /// Check the [`Resolved`] that you get, because `resolve(…).await??;` discards
@@ -147,9 +148,9 @@ impl LockManager {
     ///   won't run again. For a handler, the value must be [what it
     ///   stores](crate::distributed_lock#handlers), such as the `T` of a `Json<T>`, or
     ///   `[201, value]` with a status.
-    /// * With `transaction`, only use `NotDone`, because its results belong in your database.
-    ///   Repair the rows first, so that the next run finds the charge there. If your function
-    ///   doesn't check those rows before it charges, leave the mark.
+    /// * That goes for `transaction` too: if the bank has charged, return `Done`, because after
+    ///   `NotDone` a retry charges again. Its rows were rolled back, unless your database has the
+    ///   key's result. If it has, the attempt has committed, so write nothing, and return that value.
     /// * A key of `web::IdempotencyKeys` takes no value, so its retries get "Already done".
     /// * Resolve your marks before you lower a TTL. With `"run"`, a retry can leave a second mark,
     ///   which then expires before the first. The list only shows the mark that expires last, so

@@ -153,23 +153,26 @@ Follow these steps in order, or the next call may pay a second time:
   3. Ask your bank what happened. An empty lookup doesn't prove that nothing did, because it can lag
      or leave out scheduled payments. If in doubt, leave the mark.
   4. If it was done, first write the rows that the function would have written, because it won't
-     run again, and no list or reconciling job sees the key afterwards.
-  5. Run the command from step 1. Its --expires keeps it from settling a newer mark, also for a mark
-     that never expires.
+     run again, and no list or reconciling job sees the key afterwards. With `transaction`, they
+     were rolled back, unless `show KEY --database URL --value` prints a result. Then it has
+     committed, so write nothing, and give --done that value.
+  5. Run the command from step 1: --done if it was done, also with `transaction`, and --not-done
+     only if it never will be, because the next retry then runs. --expires keeps the command from
+     settling a newer mark. With \"forever\", that time is a century away.
 
 The result belongs to the mark's request, so a retry with another fingerprint gets OtherRequest. A
-mark of `record`, or of a release before 0.3, doesn't know its request, so a function with a
-fingerprint gets NoResult for its result, as after `record --value`.
+mark of `record` doesn't know its request, so a function with a fingerprint gets NoResult for its
+result, as after `record --value`.
 
 The JSON must have the type that the function stores, which is the T of its Result<T, E>: null for
 (), [201, value] for a status with a value, and a whole response behind `impl IntoResponse`. lockctl
 can't check that, and retries get an error if it doesn't fit. Keys of the Idempotency-Key layer take
---done alone. For a key of `transaction`, repair the rows yourself and resolve it as not done.
+--done alone.
 
 --replace corrects a value in one step, so no retry can run in between. The result keeps its TTL,
 its function's name and its fingerprint, so never use it for another function's result. Don't use it
-for `within` or `transaction` either, which keep their results in your database: with copy_results,
-it would only change the copy. With --json, the old value goes to standard error.
+for a result that `within` or `transaction` has committed, which is in your database, because it
+would only change the backend's copy. With --json, the old value goes to standard error.
 
 Exit code 3: nothing was changed, because the key is locked, has a result, has no mark, or has
 another mark than --expires names. With --replace: it is locked, or its result is missing or has
@@ -178,9 +181,9 @@ just changed. After exit code 1 the answer may have been recorded, so check with
 
 Examples:
   lockctl ls --interrupted
-  lockctl resolve boleto:42 --done '{\"receipt\":\"r-7\",\"cents\":1500}' --expires 2027-01-07T14:01:55Z
+  lockctl resolve boleto:42 --done '{\"receipt\":\"r-7\",\"cents\":1500}' --expires 2127-01-07T14:01:55Z
   lockctl resolve boleto:42 --done '{\"receipt\":\"r-7\",\"cents\":1050}' --replace
-  lockctl resolve boleto:43 --not-done --expires 2027-01-07T14:03:09Z"
+  lockctl resolve boleto:43 --not-done --expires 2127-01-07T14:03:09Z"
     )]
     Resolve {
         /// The key as `ls --interrupted` prints it, including escapes: boleto:42
@@ -379,7 +382,7 @@ fn expiry(text: &str) -> Result<SystemTime, String> {
     humantime::parse_rfc3339(text).map_err(|error| {
         format!(
             "{error}; give the time in UTC as `ls --interrupted` printed it, such as \
-             2027-01-07T14:03:09Z"
+             2127-01-07T14:03:09Z"
         )
     })
 }
