@@ -28,7 +28,7 @@ impl ResponseError for PayError {
     fn error_response(&self) -> HttpResponse {
         let status = match self {
             Self::Declined => StatusCode::PAYMENT_REQUIRED,
-            Self::OtherAmount => StatusCode::UNPROCESSABLE_ENTITY,
+            Self::Unreachable => StatusCode::SERVICE_UNAVAILABLE,
             Self::Unknown(_) => StatusCode::GATEWAY_TIMEOUT,
             Self::Lock(error) => return error.error_response(),
         };

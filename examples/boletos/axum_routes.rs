@@ -30,7 +30,7 @@ impl IntoResponse for PayError {
     fn into_response(self) -> Response {
         let status = match self {
             Self::Declined => StatusCode::PAYMENT_REQUIRED,
-            Self::OtherAmount => StatusCode::UNPROCESSABLE_ENTITY,
+            Self::Unreachable => StatusCode::SERVICE_UNAVAILABLE,
             Self::Unknown(_) => StatusCode::GATEWAY_TIMEOUT,
             Self::Lock(error) => return error.into_response(),
         };

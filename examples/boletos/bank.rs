@@ -16,6 +16,7 @@ pub struct Receipt {
 pub enum Charge {
     Paid(Receipt),
     Declined,
+    NotSent,
 }
 
 #[derive(Clone)]
@@ -28,6 +29,8 @@ impl Bank {
     pub fn new(url: String, timeout: Duration) -> Result<Self, BankError> {
         // Following a redirect would send the charge a second time.
         let builder = Client::builder().redirect(redirect::Policy::none());
+        // The overall timeout doesn't say whether a connection was made, so this one comes first.
+        let builder = builder.connect_timeout(timeout / 2);
         let client = builder.timeout(timeout).build()?;
         Ok(Self { client, url })
     }
@@ -36,7 +39,13 @@ impl Bank {
     pub async fn charge(&self, boleto: u64, cents: u64) -> Result<Charge, BankError> {
         let request = self.client.post(format!("{}/charges", self.url));
         let body = serde_json::json!({ "boleto": boleto, "cents": cents });
-        let response = request.json(&body).send().await?;
+        let response = match request.json(&body).send().await {
+            Err(error) if error.is_connect() => {
+                tracing::warn!(?error, "the bank is unreachable");
+                return Ok(Charge::NotSent);
+            }
+            response => response?,
+        };
         match response.status() {
             StatusCode::OK => Ok(Charge::Paid(response.json().await?)),
             StatusCode::PAYMENT_REQUIRED => Ok(Charge::Declined),

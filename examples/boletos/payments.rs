@@ -1,6 +1,6 @@
 //! The payment, which both frameworks share.
 
-use lockruntime::{LockError, LockManager, ResultLookup, distributed_lock, key};
+use lockruntime::{LockError, distributed_lock};
 
 use crate::bank::{Bank, BankError, Charge, Receipt};
 
@@ -8,8 +8,8 @@ use crate::bank::{Bank, BankError, Charge, Receipt};
 pub enum PayError {
     #[error("the bank declined the payment")]
     Declined,
-    #[error("this boleto was paid with another amount")]
-    OtherAmount,
+    #[error("the bank is unreachable, so please try again")]
+    Unreachable,
     #[error("the bank hasn't confirmed the payment, so its outcome is unknown")]
     Unknown(#[from] BankError),
     #[error("the payment's lock failed")]
@@ -32,32 +32,16 @@ async fn charge_once(bank: &Bank, id: u64, cents: u64) -> Result<Receipt, PayErr
             effect.did_not_happen();
             Err(PayError::Declined)
         }
+        Charge::NotSent => {
+            effect.did_not_happen();
+            Err(PayError::Unreachable)
+        }
     }
 }
 
 pub async fn pay(bank: &Bank, id: u64, cents: u64) -> Result<Receipt, PayError> {
-    let outcome = match charge_once(bank, id, cents).await {
-        Err(PayError::Lock(error @ LockError::NoResult { .. })) => {
-            read_recorded(id).await?.ok_or(error.into())
-        }
-        outcome => outcome,
-    };
-    let receipt = outcome.inspect_err(|error| tracing::warn!(id, ?error, "payment failed"))?;
-    if receipt.cents != cents {
-        return Err(PayError::OtherAmount);
-    }
-    Ok(receipt)
-}
-
-/// Reads a receipt that an operator has restored, which names no function.
-async fn read_recorded(id: u64) -> Result<Option<Receipt>, LockError> {
-    if let Some(locks) = LockManager::current()
-        && let ResultLookup::Found(found) = locks.result(key!("boleto:<id>")).await?
-        && found.function.is_none()
-    {
-        return Ok(found.value);
-    }
-    Ok(None)
+    let outcome = charge_once(bank, id, cents).await;
+    outcome.inspect_err(|error| tracing::warn!(id, ?error, "payment failed"))
 }
 
 #[tokio::test]

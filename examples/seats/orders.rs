@@ -1,21 +1,23 @@
 //! The functions that change an order. They share its key, and with it the mark of a payment whose
 //! outcome is unknown.
 
+// Begin orders.md
 use lockruntime::{Resolution, Resolved, distributed_lock, key, start_effect};
 
 use super::shop::{Error, Shop};
 use crate::bank::{Charge, Receipt};
 
-// Begin once.md
 #[distributed_lock(key = "order:<id>", once = "forever", on_interrupted = "refuse", fingerprint = user, ignore(shop), guard = lock, wait = "8s")]
 pub async fn pay(shop: &Shop, user: u64, id: u64) -> Result<Receipt, Error> {
     let cents = shop.start_payment(user, id, lock.fencing_token()).await?;
     let effect = start_effect();
-    let Charge::Paid(receipt) = shop.bank.charge(id, cents).await? else {
-        effect.did_not_happen();
-        return Err("the card was declined".into());
-    };
-    shop.set_paid(id).await.map(|()| receipt)
+    match shop.bank.charge(id, cents).await? {
+        Charge::Paid(receipt) => shop.set_paid(id).await.map(|()| receipt),
+        Charge::Declined | Charge::NotSent => {
+            effect.did_not_happen();
+            Err("the card was declined, or the bank is unreachable".into())
+        }
+    }
 }
 
 #[distributed_lock(key = "order:<id>", on_mark = "refuse", guard = lock, wait = "8s")]
@@ -30,7 +32,7 @@ pub async fn cancel(shop: &Shop, user: u64, id: u64) -> Result<(), Error> {
 pub async fn expire(shop: &Shop, user: u64, id: u64) -> Result<(), Error> {
     cancel(shop, user, id).await
 }
-// End once.md
+// End orders.md
 
 /// One run of the job that frees expired holds. An order that it skips stays for the next run.
 pub async fn expire_holds(shop: &Shop) -> Result<(), Error> {
@@ -42,13 +44,13 @@ pub async fn expire_holds(shop: &Shop) -> Result<(), Error> {
     Ok(())
 }
 
-// Begin once.md
+// Begin orders.md
 /// Handles the bank's webhook. Answer an `Err` with a 503, so that the bank sends it again.
 ///
 /// This doesn't wait for the order's lock, because the bank may only answer the charge once its
 /// webhook has returned.
 pub async fn confirm(shop: &Shop, id: u64) -> Result<(), Error> {
-    // Anybody can call a webhook, so only the bank's own answer counts.
+    // Anybody can call a webhook, and it may be about an earlier attempt, so ask the bank.
     let receipt = shop
         .bank
         .find_charge(id)
@@ -63,4 +65,4 @@ pub async fn confirm(shop: &Shop, id: u64) -> Result<(), Error> {
     }
     Err("the order is locked, and its payment may still leave a mark".into())
 }
-// End once.md
+// End orders.md

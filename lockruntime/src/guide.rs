@@ -37,6 +37,7 @@
 //!   queues
 //! - [Other frameworks and hosts](self::frameworks): tonic, Rocket, GraphQL, WebSockets, AWS
 //!   Lambda, your own library
+//! - [Pay, cancel and expire](self::orders): an order that must not be cancelled while it may be paid
 //! - [Banks that answer later](self::pending): "pending" answers, refunds and balances
 //! - [Retried HTTP requests](self::idempotency): the `Idempotency-Key` header
 //! - [Results that last](self::lasting_results): reading, repairing, deleting and erasing stored
@@ -127,6 +128,7 @@ pages! {
     within: "guide/within" if "axum" && "sqlx-0_9",
 
     recipes: "guide/recipes",
+    orders: "guide/orders",
     background: "guide/background",
     frameworks: "guide/frameworks",
     pending: "guide/pending",

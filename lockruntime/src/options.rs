@@ -56,13 +56,14 @@ pub enum OnInterrupted {
 /// A payment that times out releases its lock, although it may have charged. So every other
 /// function with its key should say whether it can run while that outcome is unknown. Without
 /// `on_mark`, a call runs and doesn't look for the mark.
-/// [Pay, cancel and expire](crate::guide::once#pay-cancel-and-expire) has a whole recipe.
+/// [Pay, cancel and expire](crate::guide::orders) has a whole recipe.
 ///
 /// The call looks once it has its lock, which takes one more request for each key, and counts
-/// towards its `wait`. After the last key is locked, the lookups get at least a second, and half a
-/// second more for each further 64 keys of a list. If it can't read the mark, it fails, and its function doesn't run. It leaves
-/// no mark of its own, so it checks no durability, and waits for no replica. On a quorum, which has
-/// no marks, it returns [`LockError::Unsupported`](crate::LockError::Unsupported).
+/// towards its `wait`. Once its last key is locked, the lookups get at least a second, and half a
+/// second more for each further 64 keys of a list. If it can't read the mark, it fails, and its
+/// function doesn't run. It leaves no mark of its own, so it checks no durability, and waits for no
+/// replica. On a quorum, which has no marks, it returns
+/// [`LockError::Unsupported`](crate::LockError::Unsupported).
 ///
 /// **A mark only says that the outcome is unknown.** A key whose payment has succeeded, or was
 /// resolved as done, has none, so your function must still check whether the order is paid.

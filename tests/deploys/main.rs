@@ -9,6 +9,7 @@ mod bank;
 #[path = "../../examples/boletos/payments.rs"]
 mod payments;
 
+mod advice;
 mod banks;
 mod boletos;
 mod changes;

@@ -123,6 +123,8 @@ async fn a_mistyped_receipt_is_replaced_without_a_second_charge() {
 
 #[tokio::test]
 async fn a_recorded_receipt_is_only_returned_for_its_own_amount() {
+    use crate::banks::with_recorded::{PayError, pay};
+
     let redis = RedisServer::start_durable();
     let locks = redis.manager();
     let (fake, bank) = start_bank().await;

@@ -216,6 +216,36 @@ async fn a_webhook_that_overtakes_the_banks_answer_saves_the_row_and_asks_to_be_
     site.assert_after_job(("paid", 0, 1)).await;
 }
 
+/// The webhook of a declined attempt arrives after a second one has charged and timed out.
+async fn check_late_decline(site: Site) {
+    site.bank.plan(Behavior::Decline);
+    site.pay(ANA).await.unwrap_err();
+    site.time_out().await;
+
+    // While the bank's lookup still lags, the webhook changes nothing.
+    let lagging = FakeBank::start("127.0.0.1:0", Duration::ZERO)
+        .await
+        .unwrap();
+    let mut shop = site.shop.clone();
+    shop.bank = Bank::new(lagging.url(), timing::timeout()).unwrap();
+    confirm(&shop, ORDER).await.unwrap_err();
+    site.assert_protected_until_its_webhook().await;
+}
+
+#[tokio::test]
+async fn the_late_webhook_of_a_decline_permits_no_second_charge() {
+    check_late_decline(Site::start().await).await;
+}
+
+#[tokio::test]
+async fn the_late_webhook_of_a_decline_permits_no_second_charge_on_redis() {
+    let redis = tests::RedisServer::start_durable();
+    let mut site = Site::start().await;
+    site.shop.locks = calls::patient(redis.manager_builder()).build().unwrap();
+    calls::connect(&site.shop.locks).await;
+    check_late_decline(site).await;
+}
+
 #[tokio::test]
 async fn a_mark_that_is_resolved_as_done_keeps_the_seat_even_without_its_row() {
     let site = Site::start().await;

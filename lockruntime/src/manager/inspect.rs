@@ -153,6 +153,30 @@ impl LockManager {
     /// is also a gap if the row with its key's name has been deleted.
     /// The claims of `within` and `transaction` are in your database, and aren't listed.
     ///
+    /// # Examples
+    ///
+    /// The error is a [`BackendError`], because a list has no key. So for `?`, your error type needs
+    /// a conversion from that, beside the one from [`LockError`]:
+    ///
+    /// ```
+    /// use lockruntime::{BackendError, LockError, LockManager};
+    ///
+    /// #[derive(Debug, thiserror::Error)]
+    /// enum JobError {
+    ///     #[error("the marks couldn't be listed")]
+    ///     List(#[from] BackendError),
+    ///     #[error("a mark couldn't be resolved")]
+    ///     Lock(#[from] LockError),
+    /// }
+    ///
+    /// async fn count_marks(locks: &LockManager) -> Result<usize, JobError> {
+    ///     let marked = locks.list_interrupted("boleto:*").await?;
+    ///     Ok(marked.keys.len() + marked.gaps.len()) // A gap may hide marks.
+    /// }
+    /// # let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
+    /// # assert_eq!(runtime.block_on(count_marks(&LockManager::memory())).unwrap(), 0);
+    /// ```
+    ///
     /// # Cancel safety
     ///
     /// This method is cancel safe.

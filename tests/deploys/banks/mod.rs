@@ -2,6 +2,7 @@
 
 mod with_key;
 mod with_lookup;
+pub(super) mod with_recorded;
 
 use std::time::Duration;
 
@@ -87,8 +88,11 @@ async fn a_receipt_without_a_fingerprint_is_only_returned_for_its_own_amount() {
     let bank = Bank::new(fake.url(), timing::timeout()).unwrap();
     let locks = LockManager::memory();
     locks.scope(charge_once()).await.unwrap();
-    let pay = |cents| locks.scope(crate::payments::pay(&bank, 42, cents));
-    assert!(matches!(pay(5).await, Err(PayError::OtherAmount)));
+    let pay = |cents| locks.scope(with_recorded::pay(&bank, 42, cents));
+    assert!(matches!(
+        pay(5).await,
+        Err(with_recorded::PayError::OtherAmount)
+    ));
     assert_eq!(pay(990).await.unwrap().number, 1);
     assert!(fake.charges_of(42).is_empty());
 }

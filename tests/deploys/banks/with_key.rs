@@ -2,7 +2,7 @@
 
 #![expect(unreachable_pub, reason = "the code is that of the guide")]
 
-use lockruntime::{LockError, LockManager, ResultLookup, distributed_lock, key};
+use lockruntime::distributed_lock;
 use reqwest::{Client, StatusCode};
 
 use crate::bank::{BankError, Charge, Receipt};
@@ -53,31 +53,15 @@ async fn charge_once(bank: &Bank, id: u64, cents: u64) -> Result<Receipt, PayErr
             effect.did_not_happen();
             Err(PayError::Declined)
         }
+        Charge::NotSent => {
+            effect.did_not_happen();
+            Err(PayError::Unreachable)
+        }
     }
 }
 
 pub async fn pay(bank: &Bank, id: u64, cents: u64) -> Result<Receipt, PayError> {
-    let outcome = match charge_once(bank, id, cents).await {
-        Err(PayError::Lock(error @ LockError::NoResult { .. })) => {
-            read_recorded(id).await?.ok_or(error.into())
-        }
-        outcome => outcome,
-    };
-    let receipt = outcome.inspect_err(|error| tracing::warn!(id, ?error, "payment failed"))?;
-    if receipt.cents != cents {
-        return Err(PayError::OtherAmount);
-    }
-    Ok(receipt)
-}
-
-/// Reads a receipt that an operator has restored, which names no function.
-async fn read_recorded(id: u64) -> Result<Option<Receipt>, LockError> {
-    if let Some(locks) = LockManager::current()
-        && let ResultLookup::Found(found) = locks.result(key!("boleto:<id>")).await?
-        && found.function.is_none()
-    {
-        return Ok(found.value);
-    }
-    Ok(None)
+    let outcome = charge_once(bank, id, cents).await;
+    outcome.inspect_err(|error| tracing::warn!(id, ?error, "payment failed"))
 }
 // End once.md

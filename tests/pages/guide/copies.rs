@@ -80,7 +80,7 @@ fn the_code_of_key_changes_is_tested() {
 
 #[test]
 fn the_code_of_payments_and_once_is_tested() {
-    let job = ["mod reconcile;", "tokio::spawn(reconcile::"];
+    let only_in_example = ["mod reconcile;", "tokio::spawn(reconcile::", "#[path"];
     Page::read("lockruntime/src/docs/guide/once.md")
         .and_page("lockruntime/src/docs/guide/payments.md")
         // `projects/axum` runs it straight from the page.
@@ -88,9 +88,18 @@ fn the_code_of_payments_and_once_is_tested() {
         .file("examples/boletos/bank.rs")
         .file("examples/boletos/payments.rs")
         .file("examples/boletos/axum_routes.rs")
-        .file_without("examples/boletos/axum_main.rs", &job)
+        .file_without("examples/boletos/axum_main.rs", &only_in_example)
+        .excerpt("examples/boletos/actix_main.rs", "use actix_web", 1)
+        .excerpt("examples/boletos/actix_main.rs", "let layer", 11)
         .file("tests/deploys/banks/with_key.rs")
         .file("tests/deploys/banks/with_lookup.rs")
+        .file("tests/deploys/advice.rs")
+        .assert_same();
+}
+
+#[test]
+fn the_code_of_orders_is_tested() {
+    Page::read("lockruntime/src/docs/guide/orders.md")
         .file("examples/seats/orders.rs")
         .assert_same();
 }

@@ -20,10 +20,11 @@ fn main() -> Result<()> {
 
 fn write_actix_service() -> Result<()> {
     write_payment("", &[])?;
-    write("actix_routes.rs", &copy_example("actix_routes.rs")?)?;
-    let main = copy_example("actix_main.rs")?;
-    let lines = main.lines().filter(|line| !line.contains("reconcile"));
-    write("main.rs", &lines.collect::<Vec<_>>().join("\n"))
+    write("routes.rs", &copy_example("actix_routes.rs")?)?;
+    let main = copy("payments", &["async fn main"])?.replace("tokio::main", "actix_web::main");
+    let (start, _) = main.split_once("let layer").ok_or("no line has `layer`")?;
+    let end = copy("payments", &["HttpServer::new"])?;
+    write("main.rs", &format!("{start}{end}}}"))
 }
 
 /// This one also gets the replay test, the lookup, and the reconciling job that needs that.

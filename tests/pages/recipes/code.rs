@@ -1,6 +1,7 @@
 //! The Rust blocks of the page and its recipes that aren't in `examples/cache`, with no other
 //! import than the reader's own types.
 
+use super::partner::seconds;
 use super::state::{AppState, Reply, Request, Response, Tokens, says_token_is_invalid};
 
 // Begin recipes.md
@@ -109,11 +110,19 @@ pub(super) async fn call_partner(
     let lock = state.locks.lock("partner").permits(5).wait(wait);
     let permit = lock.acquire().await?;
     let state = state.clone();
-    // The task keeps the permit until the partner replies, even if this caller is dropped.
-    let call = tokio::spawn(async move {
+    let (reply, replied) = tokio::sync::oneshot::channel();
+    // The task keeps the permit while the partner may be working, even if this caller is dropped.
+    tokio::spawn(async move {
         let _permit = permit;
-        timeout(Duration::from_secs(30), state.send(request)).await?
+        let outcome = timeout(Duration::from_secs(30), state.send(request)).await;
+        let outcome = outcome.unwrap_or_else(|elapsed| Err(elapsed.into()));
+        let has_replied = outcome.is_ok();
+        drop(reply.send(outcome));
+        if !has_replied {
+            // Use the longest time for which your partner works on a request.
+            sleep(seconds(120)).await;
+        }
     });
-    call.await?
+    replied.await?
 }
 // End recipes.md

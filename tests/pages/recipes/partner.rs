@@ -1,10 +1,17 @@
 //! "Limit concurrent calls to an API".
 
+use std::time::{Duration, Instant};
+
 use tests::timing;
 
 use super::code::{self, Failure};
 use super::state::{AppState, Request};
 use super::{Service, end, finish};
+
+/// Shortens the time for which the partner may work after a timeout.
+pub(super) fn seconds(count: u32) -> Duration {
+    timing::millis(20) * count
+}
 
 async fn call(state: AppState) -> Result<(), Failure> {
     code::call_partner(&state, Request, timing::long_wait()).await
@@ -35,6 +42,35 @@ async fn the_partner_sees_five_calls_at_once_although_clients_disconnect() {
 async fn the_partner_sees_five_calls_at_once_on_postgres() {
     let (_server, service) = Service::on_postgres().await;
     check_disconnects(&service).await;
+}
+
+async fn check_timeouts(service: &Service) {
+    service.world.hold_replies();
+    service.world.get().fails = true;
+    let start = Instant::now();
+    let failed = finish(service.start(5, call)).await;
+    assert!(failed.iter().all(Result::is_err), "{failed:?}");
+
+    service.world.get().fails = false;
+    let others = service.start(5, call);
+    service.until_contended(5).await;
+    service.world.send_replies();
+    assert_eq!(finish(others).await, vec![Ok(()); 5]);
+    assert!(start.elapsed() >= seconds(120));
+    assert_eq!(service.world.get().most_running, 5);
+}
+
+#[tokio::test]
+async fn a_permit_outlasts_a_timeout_while_the_partner_may_still_work() {
+    let (redis, service) = Service::on_redis().await;
+    check_timeouts(&service).await;
+    end(&redis).await;
+}
+
+#[tokio::test]
+async fn a_permit_outlasts_a_timeout_on_postgres() {
+    let (_server, service) = Service::on_postgres().await;
+    check_timeouts(&service).await;
 }
 
 #[tokio::test]

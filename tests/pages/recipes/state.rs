@@ -339,6 +339,9 @@ impl AppState {
             shared.wait_for_reply(call).await;
             shared.get().running -= 1;
         });
+        if self.world.get().fails {
+            return Err("the client's own timeout".into());
+        }
         Ok(work.await?)
     }
 }

@@ -26,6 +26,10 @@ async fn charge(bank: &Bank, id: u64, cents: u64) -> Result<Receipt, PayError> {
             effect.did_not_happen();
             Err(PayError::Declined)
         }
+        Charge::NotSent => {
+            effect.did_not_happen();
+            Err(PayError::Unreachable)
+        }
     }
 }
 

@@ -29,5 +29,6 @@ async fn charge_without_effect(bank: &Bank, id: u64, cents: u64) -> Result<Recei
     match bank.charge(id, cents).await? {
         Charge::Paid(receipt) => Ok(receipt),
         Charge::Declined => Err(PayError::Declined),
+        Charge::NotSent => Err(PayError::Unreachable),
     }
 }

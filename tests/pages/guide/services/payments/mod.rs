@@ -16,7 +16,7 @@ use crate::ledger::Failure;
 include!("../../../../../examples/within/src/payments.rs");
 
 // Begin recipes.md
-#[distributed_lock(key = "transfer:<user>:<key>", once = "24h", fingerprint = (to, cents), wait = "5s", within = tx, manager = LOCKS)]
+#[distributed_lock(key = "transfer:<user>:<key>", once = "forever", fingerprint = (to, cents), wait = "5s", within = tx, manager = LOCKS)]
 #[distributed_lock(key = ["account:<user>", "account:<to>"], wait = "5s", within = tx, manager = LOCKS)]
 async fn transfer(tx: &mut PgConnection, user: i64, key: &str, to: i64, cents: u32) -> Result<i64> {
     let cents = i64::from(cents);
