@@ -1,9 +1,14 @@
 //! What the tables hold, and that they don't grow without end.
 
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
+
 use futures_util::future::join_all;
 use lockruntime::LockManager;
 use lockruntime::schema::MIGRATIONS;
+use tests::fault::Proxy;
 use tests::postgres::{Sql, url};
+use tests::{logs, timing};
 
 use super::{LONG, SERVER, assert_works, builder, database, manager, waiter};
 
@@ -50,6 +55,53 @@ async fn a_sweep_deletes_all_that_has_expired_and_nothing_that_is_in_use() {
     }
     guard.release().await.unwrap();
     next.await.unwrap().release().await.unwrap();
+}
+
+/// More expired rows of `within` than one statement deletes, and one that hasn't expired.
+const ROWS_OF_WITHIN: &str = "
+    INSERT INTO lockruntime.commits (id, key, token, expires)
+    SELECT sha256(n::text::bytea), n, 0, now() + CASE n WHEN 0 THEN interval '1 hour' ELSE '-1 hour' END
+    FROM generate_series(0, 2500) n";
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn a_sweep_also_deletes_the_expired_rows_of_within() {
+    let (url, mut sql) = database("swept_within");
+    sql.run(ROWS_OF_WITHIN);
+    let _sweeper = age_and_sweep(&url, &mut sql).await;
+    sql.until("(SELECT count(*) FROM lockruntime.commits) <= 1");
+    assert_eq!(sql.run("SELECT key FROM lockruntime.commits"), ["0"]);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 1)]
+async fn a_role_that_may_not_sweep_the_rows_of_within_causes_no_error_or_warning() {
+    for (name, change) in [
+        ("no_delete", "REVOKE DELETE ON lockruntime.commits FROM app"),
+        ("no_update", "REVOKE UPDATE ON lockruntime.commits FROM app"),
+        (
+            "no_execute",
+            "REVOKE EXECUTE ON FUNCTION lockruntime.sweep_commits FROM PUBLIC",
+        ),
+        ("no_table", "DROP TABLE lockruntime.commits"),
+    ] {
+        let (_, mut sql) = database(name);
+        sql.run(ROWS_OF_WITHIN);
+        sql.run(change);
+        let proxy = Proxy::before(&SERVER.address());
+        let has_asked = Arc::new(AtomicBool::new(false));
+        let seen = Arc::clone(&has_asked);
+        let attempt = proxy.swallow_requests(move |request| {
+            let has = |text| request.arguments().iter().any(|sql| sql.contains(text));
+            seen.fetch_or(has("to_regprocedure"), SeqCst);
+            has("sweep_commits($1")
+        });
+        let locks = age_and_sweep(&url(&proxy.address(), name), &mut sql).await;
+        timing::until("it asks", timing::timeout(), || has_asked.load(SeqCst)).await;
+        timing::pass(timing::moment()).await;
+        assert_works(&locks).await;
+        assert!(!attempt.is_sprung(), "{name}");
+        let warnings = logs::warnings_about(&[&proxy.address()]);
+        assert!(warnings.is_empty(), "{warnings:?}");
+    }
 }
 
 /// Another manager's sweep has the mutexes of the keys that it deletes.
