@@ -1,6 +1,6 @@
 //! What PostgreSQL's error codes mean, and what to do about them. The storage `postgres://`, `transaction` and `within` share this table.
 
-use super::FOR_BACKEND;
+use super::{FOR_BACKEND, MIGRATIONS};
 use crate::error::BackendErrorKind as Kind;
 
 /// The command that applies the schema. With psql's `-1`, the tables would stay locked until a
@@ -70,6 +70,16 @@ impl ServerError<'_> {
         matches!(self.code, "3F000" | "42P01" | "42703" | "42883")
     }
 
+    /// The function that the role may not call, unless it is one of our schema's.
+    fn find_denied_builtin(&self) -> Option<&str> {
+        let name = self
+            .message
+            .strip_prefix("permission denied for function ")?;
+        let definition = format!("FUNCTION lockruntime.{name}(");
+        let is_ours = MIGRATIONS.iter().any(|it| it.sql.contains(&definition));
+        (!is_ours).then_some(name)
+    }
+
     /// Whether a prepared statement is missing, exists already, or is that of another client. A pooler without them causes all three.
     pub(crate) fn is_about_prepared_statement(&self) -> bool {
         matches!(self.code, "26000" | "42P05")
@@ -98,6 +108,11 @@ impl ServerError<'_> {
                     _ if self.message.contains("pg_locks") => {
                         format!("as a superuser, run: GRANT SELECT ON pg_locks TO {role};")
                     }
+                    _ if let Some(function) = self.find_denied_builtin() => format!(
+                        "if that function is overloaded, add the argument types that psql's \\df \
+                         shows, and as a superuser in this database, run: GRANT EXECUTE ON \
+                         FUNCTION {function} TO {role};"
+                    ),
                     #[cfg(feature = "transaction")]
                     Task::Read => format!(
                         "as the schema's owner, run: GRANT USAGE ON SCHEMA lockruntime TO {role}; GRANT SELECT ON ALL TABLES IN SCHEMA \

@@ -86,6 +86,21 @@ async fn no_lock_is_granted_while_any_right_is_missing() {
 }
 
 #[tokio::test]
+async fn the_advice_names_a_revoked_function_of_postgresql_and_helps() {
+    let (url, mut sql) = database("builtins");
+    let url = format!("{url}&connections=1&listen=no");
+    for function in ["pg_postmaster_start_time", "set_config", "clock_timestamp"] {
+        sql.run(&format!(
+            "REVOKE EXECUTE ON FUNCTION {function} FROM PUBLIC"
+        ));
+        let refused = refusal(builder(&url)).await;
+        assert_says(&refused, Permission, &format!("FUNCTION {function} TO"));
+        sql.run(command(&refused.1));
+    }
+    assert_works(&manager(&url)).await;
+}
+
+#[tokio::test]
 async fn a_strict_isolation_level_is_corrected_or_behind_a_pooler_explained() {
     let (direct, mut sql) = database("serial");
     sql.run("CREATE ROLE strict LOGIN IN ROLE app; ALTER DATABASE serial SET default_transaction_isolation = 'serializable'");
