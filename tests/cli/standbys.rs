@@ -4,7 +4,7 @@ use std::process::Command;
 
 use tests::fault::{Close, Flow, Proxy};
 use tests::lockctl::lockctl;
-use tests::postgres::{DATABASE, PostgresServer, url};
+use tests::postgres::{DATABASE, PostgresServer, ROLE, url};
 use tests::timing;
 
 /// The state and the text of the check `standbys`. It runs the program, because the tests of a
@@ -50,10 +50,15 @@ fn doctor_says_whom_payments_wait_for_and_who_will_pause_them() {
     let mut reader = primary.standby("reader", true, primary.port());
     let mut sql = primary.sql("postgres");
     sql.run("SELECT pg_create_physical_replication_slot('unreserved')");
+    let grant = format!("GRANT pg_read_all_stats TO \"{ROLE}\"");
+    assert_has(&judge(&service, ""), &["warning calls", &grant]);
+    sql.run(&grant);
     let waits = [
         "good calls",
         "wait for reader_slot",
         "while reader_slot is away",
+        "nofailover",
+        "prevents a second payment",
         "count: unreserved",
     ];
     assert_has(&judge(&service, ""), &waits);
@@ -80,8 +85,13 @@ fn doctor_says_whom_payments_wait_for_and_who_will_pause_them() {
     sql.until("NOT EXISTS (SELECT FROM pg_stat_replication)");
     assert_has(
         &judge(&service, ""),
-        &["warning calls with \"refuse\" are paused", "reader_slot"],
+        &[
+            "warning calls with \"refuse\" are paused",
+            "reader_slot",
+            "has already stopped waiting",
+        ],
     );
+    sql.run(&format!("REVOKE pg_read_all_stats FROM {ROLE}"));
     assert_has(&judge(&service, "*"), &["good calls"]);
 
     let _slotless = primary.standby("slotless", false, primary.port());

@@ -213,7 +213,7 @@ impl PostgresServer {
     }
 
     /// Stops, and replaces its data with a backup of `primary`.
-    fn copy_data(&mut self, primary: &Self) {
+    pub fn copy_data(&mut self, primary: &Self) {
         self.crash();
         std::fs::remove_dir_all(self.folder().join("data")).expect("the folder is ours");
         let arguments = format!(

@@ -10,6 +10,7 @@ use tokio_postgres::config::ChannelBinding;
 use super::activity::{self, STILL_HANGS, STILL_WORKING, Silent};
 use super::connection::Connection;
 use super::failure::{ONLY_PRIMARY, USE_PRIMARY, at};
+use super::grants::{ServerId, server_id};
 use super::login::{CHECK_PROXY, Refusal, Server};
 use super::tls;
 use super::url::Location;
@@ -25,6 +26,11 @@ use crate::os::resolver::Resolver;
 const GREETING: &str = "
     SELECT current_user::text AS role, current_setting('server_version_num')::bigint AS version,
            current_setting('transaction_read_only')::boolean AS read_only, current_setting('transaction_isolation') AS isolation";
+const IDENTITY: &str = concat!(
+    "SELECT ",
+    server_id!(),
+    " AS server, pg_is_in_recovery() AS is_replica"
+);
 /// Other databases that report a version of PostgreSQL, by a part of `version()`. The algorithm relies on PostgreSQL's own snapshots,
 /// advisory locks and `ctid`.
 const LOOKALIKES: [(&str, &str); 2] = [("-YB-", "YugabyteDB"), ("CockroachDB", "CockroachDB")];
@@ -179,6 +185,24 @@ impl Connector {
             kind.unwrap_or(Kind::Unreachable),
             messages.join("; "),
         ))
+    }
+
+    /// The id of the primary at this host. A standby gives an error of the kind `ReadOnly`. This
+    /// changes neither which host the pool prefers, nor what is known of the credentials.
+    pub(super) async fn identify_primary(&self, server: &Server) -> Result<ServerId, BackendError> {
+        let none = |NoCredentials(kind, reason)| server.error(kind, &reason);
+        let supplied = match &self.supplier {
+            Some(supplier) => Some(supplier.get().await.map_err(none)?),
+            None => None,
+        };
+        let opened = self.in_time(server, supplied.as_deref(), Purpose::Other);
+        let mut connection = opened.await.map_err(|refusal| refusal.error)?;
+        let row = connection.row(IDENTITY, &[], self.timeout).await?;
+        // A pooler can send each statement to another server.
+        if row.get("is_replica")? {
+            return Err(server.error(Kind::ReadOnly, ONLY_PRIMARY));
+        }
+        row.get("server")
     }
 
     async fn with_credentials(

@@ -112,7 +112,7 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
-use futures_util::future::{join_all, join4};
+use futures_util::future::{join_all, join5};
 
 use super::export::{Entry, Export, Exported, Server};
 use super::patience::MinWait;
@@ -221,10 +221,11 @@ impl Backend for PostgresBackend {
         self.0.standbys.notifier.get_or_init(|| notifier.clone());
         self.with(async move |parts| {
             let pool = &parts.pool;
-            join4(
+            join5(
                 pool.run(&notifier),
                 parts.listener.run(pool, &channel, &notifier),
                 parts.sweeper.run(pool, &name, &notifier),
+                parts.standbys.run(pool),
                 pool.connector().keep_credentials_fresh(),
             )
             .await;
@@ -286,7 +287,8 @@ impl Backend for PostgresBackend {
         Box::pin(std::future::ready(Ok(DurabilityProof(Arc::new(proof)))))
     }
 
-    /// A database that has lost its data lacks the schema too, so every call fails.
+    /// Nothing notices a loss. Calls fail while an emptied database lacks the schema, but a
+    /// `migrate` at the next start recreates it, and a retry then pays again.
     fn check_data_loss(&self) -> BoxFuture<Result<(), BackendError>> {
         Box::pin(std::future::ready(Ok(())))
     }

@@ -1,5 +1,7 @@
 //! A call that refuses only starts once the standbys have its mark.
 
+mod absences;
+mod rivals;
 mod shutdown;
 mod transactions;
 
@@ -225,6 +227,20 @@ async fn an_unused_slot_pauses_payments_unless_another_standby_is_connected_or_i
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_known_backup_tool_neither_pauses_payments_nor_confirms_for_a_standby() {
+    let site = Site::start(true);
+    let link = Proxy::before(&site.primary.address());
+    let _tool = site.primary.standby("pgmoneta", true, link.port());
+    let locks = impatient(&site.url()).build().unwrap();
+    let bank = Bank::default();
+    link.flow(Flow::Pass, Flow::Hold);
+    bank.assert_pays(&locks).await;
+    link.heal();
+    site.close_link();
+    bank.assert_paused(&locks).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_slot_that_has_been_unused_for_five_minutes_stops_counting() {
     // PostgreSQL 17 added the column, so this imitates it on every version.
     let slots = "
@@ -250,7 +266,7 @@ async fn a_standby_without_a_slot_fails_payments_until_the_role_can_see_it() {
     let error = error.unwrap_err();
     assert!(!error.is_retryable() && bank.charges() == 0, "{error:#}");
     for fix in [
-        "Give it a slot",
+        "give it a slot",
         "pg_read_all_stats",
         "add ha to LOCK_NEVER_PROMOTED",
     ] {
@@ -411,7 +427,7 @@ async fn a_role_that_sees_no_sessions_still_pays_and_waits_for_slots() {
     sql.run("REVOKE EXECUTE ON FUNCTION pg_get_replication_slots FROM PUBLIC");
     let error = bank.pay(&locks, "blind", LONG).await.unwrap_err();
     assert!(
-        format!("{error:#}").contains("Grant it EXECUTE"),
+        format!("{error:#}").contains("GRANT EXECUTE ON FUNCTION pg_get_replication_slots"),
         "{error:#}"
     );
 }

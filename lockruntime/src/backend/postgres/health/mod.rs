@@ -93,7 +93,7 @@ async fn check_replication(pool: &Pool, standbys: &Standbys) -> Result<[Outcome;
     let [replicas, standbys] = match standbys::await_standbys(pool, standbys).await {
         Ok((look, target)) => [
             replicas::check(&look, exempt),
-            standbys::check(&look, exempt, target),
+            standbys::check(pool, &look, exempt, target).await,
         ],
         Err(error) if error.kind().is_transient() && error.kind() != BackendErrorKind::ReadOnly => {
             return Err(error);

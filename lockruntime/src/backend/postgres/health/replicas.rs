@@ -13,7 +13,7 @@ pub(super) fn check(look: &Look, exempt: &NeverPromoted) -> Verdict {
     let connected = || look.receivers.iter().filter(|it| it.process.is_some());
     let receivers: Vec<_> = connected().map(name).collect();
     let replicas: Vec<_> = connected()
-        .filter(|it| exempt.counts(it))
+        .filter(|it| exempt.counts(it, look))
         .map(name)
         .collect();
     judge(&look.synchronous_names, &receivers, &replicas)

@@ -6,7 +6,7 @@ use super::{Verdict, problem};
 use crate::backend::postgres::pool::Pool;
 use crate::backend::postgres::standbys::look::{Look, Receiver};
 use crate::backend::postgres::standbys::rule::{self, Obstacle};
-use crate::backend::postgres::standbys::{NeverPromoted, Standbys};
+use crate::backend::postgres::standbys::{NeverPromoted, Standbys, advice, rivals};
 use crate::error::BackendError;
 use crate::os::clock;
 
@@ -32,10 +32,27 @@ pub(super) async fn await_standbys(
     Ok((look, target))
 }
 
-pub(super) fn check(look: &Look, exempt: &NeverPromoted, target: u64) -> Verdict {
+/// It has no earlier looks, so it judges as a process that has just started.
+pub(super) async fn check(
+    pool: &Pool,
+    look: &Look,
+    exempt: &NeverPromoted,
+    target: u64,
+) -> Verdict {
+    if !pool.connector().has_one_host()
+        && rule::find_latest_absence(look, exempt).is_some()
+        && let Some(address) = rivals::find_rival(pool.connector(), look.server).await
+    {
+        let cause = advice::describe_rival(&address);
+        return problem(format!("calls with \"refuse\" are paused, because {cause}"));
+    }
+    judge(look, exempt, target)
+}
+
+fn judge(look: &Look, exempt: &NeverPromoted, target: u64) -> Verdict {
     let is_synchronous = rule::is_synchronous(look, exempt);
     let is_connected = |it: &Receiver| it.process.is_some();
-    let awaited = list(look, |it| is_connected(it) && exempt.counts(it));
+    let awaited = list(look, |it| is_connected(it) && exempt.counts(it, look));
     let obstacle = if is_synchronous {
         None
     } else {
@@ -51,22 +68,42 @@ pub(super) fn check(look: &Look, exempt: &NeverPromoted, target: u64) -> Verdict
             "calls with \"refuse\" wait for {awaited}, and pause while a standby lags or hangs"
         ),
     }];
+    if let Some(Obstacle::Away(_)) = obstacle {
+        sentences.push(
+            "That is what a new process finds. A service that has missed this standby for long \
+             enough has already stopped waiting"
+                .to_owned(),
+        );
+    }
+    let is_blind = |it: &Receiver| {
+        is_connected(it) && exempt.counts(it, look) && it.slot.is_some() && !it.shows_details
+    };
+    let needs_grant = !is_synchronous && look.receivers.iter().any(is_blind);
+    if needs_grant {
+        sentences.push(format!(
+            "They will fail while a standby can't follow after a failover, because this role \
+             can't see the state of a standby. {}",
+            advice::advise_grant(look)
+        ));
+    }
     let leaves_slot = |it: &Receiver| is_connected(it) && exempt.counts_slot_of(it);
     if !is_synchronous && let Some(slots) = list(look, leaves_slot) {
         sentences.push(format!(
-            "They also pause while {slots} is away and no other standby is connected, {}. So add \
-             the slot of each read replica or backup that no failover promotes to \
-             LOCK_NEVER_PROMOTED",
-            rule::describe_absence(look)
+            "They also pause while {slots} is away and no other standby is connected, until {}. \
+             Add the slot of each backup or replica that no failover can promote, such as one with \
+             Patroni's tag nofailover, to LOCK_NEVER_PROMOTED. That avoids pauses, and also \
+             prevents a second payment, because such a replica otherwise confirms in place of a \
+             standby that is away. Name no other, because retries can pay twice if it is promoted",
+            advice::describe_end_of_absence(look)
         ));
     }
-    if let Some(slots) = list(look, |it| !is_connected(it) && exempt.counts(it)) {
+    if let Some(slots) = list(look, |it| !is_connected(it) && exempt.counts(it, look)) {
         sentences.push(format!(
             "Unused slots that pause them unless a standby is connected or commits are \
              synchronous: {slots}"
         ));
     }
-    let is_idle = |it: &Receiver| !is_connected(it) && !exempt.counts(it);
+    let is_idle = |it: &Receiver| !is_connected(it) && !exempt.counts(it, look);
     let has_expired = |it: &Receiver| it.flushed.is_some() && !exempt.exempts(it);
     if let Some(slots) = list(look, |it| is_idle(it) && has_expired(it)) {
         sentences.push(format!(
@@ -76,7 +113,7 @@ pub(super) fn check(look: &Look, exempt: &NeverPromoted, target: u64) -> Verdict
     if let Some(slots) = list(look, |it| is_idle(it) && !has_expired(it)) {
         sentences.push(format!("Unused slots that don't count: {slots}"));
     }
-    if let Some(others) = list(look, |it| is_connected(it) && !exempt.counts(it)) {
+    if let Some(others) = list(look, |it| is_connected(it) && !exempt.counts(it, look)) {
         sentences.push(format!("Receivers that don't count: {others}"));
     }
     // With `*`, any backup can confirm a commit, and calls then need each standby's position.
@@ -107,7 +144,7 @@ pub(super) fn check(look: &Look, exempt: &NeverPromoted, target: u64) -> Verdict
         look.role
     ));
     let text = sentences.join(". ");
-    if obstacle.is_some() || hidden.is_some() || naming.is_some() {
+    if obstacle.is_some() || needs_grant || hidden.is_some() || naming.is_some() {
         problem(text)
     } else {
         Ok(text)
@@ -124,7 +161,7 @@ fn check_names(look: &Look, exempt: &NeverPromoted) -> Option<String> {
         ));
     }
     let unmatched = exempt.list_unmatched(look).join(", ");
-    let standbys = look.receivers.iter().filter(|it| exempt.counts(it));
+    let standbys = look.receivers.iter().filter(|it| exempt.counts(it, look));
     (!unmatched.is_empty() && standbys.count() > 1).then(|| {
         format!(
             "LOCK_NEVER_PROMOTED has {unmatched}, but this role sees no such slot or receiver. If \
@@ -141,7 +178,7 @@ fn describe_stop(obstacle: Obstacle<'_>, look: &Look) -> String {
     };
     format!(
         "calls with \"refuse\" {effect}, because {}",
-        obstacle.describe(look)
+        advice::describe(obstacle, look)
     )
 }
 

@@ -3,6 +3,7 @@
 //! An ordinary role sees each receiver's name and slot, and a slot's `restart_lsn` is the position
 //! that its standby has flushed. Only `pg_read_all_stats` shows a position without a slot.
 
+use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
 
@@ -11,6 +12,8 @@ use crate::backend::postgres::grants::{ServerId, server_id};
 use crate::backend::postgres::pool::Pool;
 use crate::backend::postgres::value::{Row, odd};
 use crate::error::{BackendError, BackendErrorKind};
+use crate::os::clock::{self, Moment};
+use crate::os::mutex::lock;
 
 /// One row for each receiver or unused slot, or one row without any.
 ///
@@ -49,9 +52,23 @@ const WITHOUT_NAMES: &str = look!(
     "0"
 );
 
+/// Where this server's own log begins, if it was promoted since its start. Recovery from a crash
+/// also sets the position of replay, but only a standby has received anything.
+///
+/// It is no part of a look, because Aurora rejects both functions, and a role may lack them.
+const PROMOTION: &str = concat!(
+    "SELECT ",
+    server_id!(),
+    " AS server, CASE WHEN pg_last_wal_receive_lsn() IS NOT NULL
+                      THEN (pg_last_wal_replay_lsn() - '0/0')::bigint END AS promotion"
+);
+
 /// What the primary has shown.
+#[derive(Default)]
 pub(in crate::backend::postgres) struct Look {
     pub(in crate::backend::postgres) server: ServerId,
+    /// When the reply has arrived.
+    pub(in crate::backend::postgres) time: Moment,
     pub(in crate::backend::postgres) role: String,
     /// The setting `synchronous_standby_names`.
     pub(in crate::backend::postgres) synchronous_names: String,
@@ -80,13 +97,29 @@ pub(in crate::backend::postgres) struct Receiver {
     pub(in crate::backend::postgres) shows_details: bool,
     /// `None` if that is hidden, or if its slot was never used or has lost its log.
     pub(in crate::backend::postgres) flushed: Option<u64>,
+    /// For how long the slot has been unused, by the server's date.
     pub(in crate::backend::postgres) unused_for: Option<Duration>,
+    /// Since when this process has missed the slot's standby.
+    pub(in crate::backend::postgres) away_since: Option<Moment>,
+    /// The slot's standby hasn't followed this server since its promotion.
+    pub(in crate::backend::postgres) predates_promotion: bool,
+}
+
+impl Receiver {
+    /// Whether it has the log up to `target`, of a primary that is at `position`. A position beyond
+    /// the primary's belongs to another timeline.
+    pub(super) fn has_flushed(&self, target: u64, position: u64) -> bool {
+        self.flushed
+            .is_some_and(|it| it >= target && it <= position)
+    }
 }
 
 #[derive(Default)]
 pub(in crate::backend::postgres) struct Looker {
     /// The server has denied [`WITH_NAMES`], and would log each further attempt.
     is_denied_names: AtomicBool,
+    /// The latest reply to [`PROMOTION`], which never changes for one server.
+    promotion: Mutex<Option<(ServerId, Option<u64>)>>,
 }
 
 impl Looker {
@@ -94,6 +127,44 @@ impl Looker {
         &self,
         pool: &Pool,
     ) -> Result<Look, BackendError> {
+        let mut look = self.list_receivers(pool).await?;
+        if look.receivers.iter().any(|it| it.process.is_none())
+            && let Some(promotion) = self.find_promotion(pool, look.server).await?
+        {
+            for slot in look.receivers.iter_mut().filter(|it| it.process.is_none()) {
+                slot.predates_promotion = !slot.has_flushed(promotion + 1, look.position);
+            }
+        }
+        Ok(look)
+    }
+
+    /// A server that doesn't tell counts as never promoted, which only makes payments wait longer.
+    async fn find_promotion(
+        &self,
+        pool: &Pool,
+        server: ServerId,
+    ) -> Result<Option<u64>, BackendError> {
+        if let Some((known, promotion)) = *lock(&self.promotion)
+            && known == server
+        {
+            return Ok(promotion);
+        }
+        let promotion = match pool.look(PROMOTION).await {
+            Ok(rows) => {
+                let row = rows.first().ok_or_else(|| odd("row"))?;
+                if row.get::<ServerId>("server")? != server {
+                    return Ok(None);
+                }
+                row.optional("promotion")?
+            }
+            Err(error) if is_outage(&error) => return Err(error),
+            Err(_) => None,
+        };
+        *lock(&self.promotion) = Some((server, promotion));
+        Ok(promotion)
+    }
+
+    async fn list_receivers(&self, pool: &Pool) -> Result<Look, BackendError> {
         let is_denied = |error: &BackendError| error.kind() == BackendErrorKind::Permission;
         if !self.is_denied_names.load(Relaxed) {
             match pool.look(WITH_NAMES).await {
@@ -104,15 +175,23 @@ impl Looker {
         match pool.look(WITHOUT_NAMES).await {
             Err(error) if is_denied(&error) => {
                 self.is_denied_names.store(false, Relaxed);
-                let message = "the role can't see whether the server has standbys. Grant it EXECUTE \
-                    on pg_stat_get_wal_senders, pg_get_replication_slots and \
-                    pg_current_wal_flush_lsn, or if no failover promotes a standby, set \
-                    LOCK_NEVER_PROMOTED='*'";
-                Err(pool.error(BackendErrorKind::Unsupported, message))
+                let message = format!(
+                    "{error} payments need that to see the standbys. If no failover promotes any, \
+                     you can set LOCK_NEVER_PROMOTED='*' instead, but after a promotion, retries \
+                     could then pay twice"
+                );
+                Err(BackendError::new(BackendErrorKind::Unsupported, message))
             }
             rows => read(pool, &rows?),
         }
     }
+}
+
+fn is_outage(error: &BackendError) -> bool {
+    matches!(
+        error.kind(),
+        BackendErrorKind::Timeout | BackendErrorKind::Unreachable
+    )
 }
 
 fn read(pool: &Pool, rows: &[Row]) -> Result<Look, BackendError> {
@@ -123,6 +202,7 @@ fn read(pool: &Pool, rows: &[Row]) -> Result<Look, BackendError> {
     }
     let mut look = Look {
         server: first.get("server")?,
+        time: clock::now(),
         role: first.get("role")?,
         synchronous_names: first.get("synchronous_names")?,
         dates_slots: first.get("dates_slots")?,
@@ -144,6 +224,8 @@ fn read(pool: &Pool, rows: &[Row]) -> Result<Look, BackendError> {
             shows_details: row.get("shows_details")?,
             flushed: row.optional("flushed")?,
             unused_for: row.left("unused_for")?,
+            away_since: None,
+            predates_promotion: false,
         });
     }
     Ok(look)

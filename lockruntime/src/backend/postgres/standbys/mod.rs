@@ -18,10 +18,16 @@
 //!    commit wait.
 //! 4. **A look that finds nobody to wait for is trusted for a second**, so such a server needs no
 //!    further round trip. A standby that connects in that second isn't awaited.
+//! 5. **Every look goes through [`absences`]**, which measures how long each standby has been away.
+//! 6. **While a standby is away, a call also needs a verdict of [`rivals`].** The wait for that
+//!    verdict may pass the call's limit, or a silent host would stop each call with a short `wait`.
 //!
 //! A call can be dropped at any point. If it was sending a look, the next caller sends its own.
 
+mod absences;
+pub(super) mod advice;
 pub(super) mod look;
+pub(super) mod rivals;
 pub(super) mod rule;
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
@@ -36,7 +42,9 @@ use crate::health::Finding;
 use crate::os::clock::{self, Moment};
 use crate::os::mutex::lock;
 use crate::token::OwnerToken;
+use absences::Absences;
 use look::{Look, Looker};
+use rivals::{Question, Rivals, Verdict};
 pub(crate) use rule::NeverPromoted;
 use rule::Obstacle;
 
@@ -65,6 +73,8 @@ pub(super) struct Standbys {
     lone_server: Mutex<Option<(ServerId, Moment)>>,
     /// The server process of a standby whose position is hidden, and when it was first seen.
     hidden: Mutex<Option<(Option<i32>, Moment)>>,
+    absences: Mutex<Absences>,
+    rivals: Rivals,
     /// The log already reports the current pause.
     is_reported: AtomicBool,
 }
@@ -79,8 +89,20 @@ impl Standbys {
             latest: tokio::sync::Mutex::default(),
             lone_server: Mutex::default(),
             hidden: Mutex::default(),
+            absences: Mutex::default(),
+            rivals: Rivals::default(),
             is_reported: AtomicBool::new(false),
         }
+    }
+
+    /// Asks the URL's hosts whenever a look needs that, forever.
+    pub(super) async fn run(&self, pool: &Pool) {
+        let report = |address: &str| {
+            // The line about the absent standby has other advice, so this one follows it.
+            self.is_reported.store(false, Relaxed);
+            self.report_pause(pool, &refuse_beside(pool, address));
+        };
+        self.rivals.run(pool.connector(), report).await;
     }
 
     /// Whether the grants from `since` on need no look (invariants 2 and 4).
@@ -107,7 +129,11 @@ impl Standbys {
         let mut last_error = None;
         let looks = self.look_until_safe(pool, since, &mut last_error);
         if let Some(outcome) = clock::within(limit, looks).await {
-            return outcome;
+            // Invariant 6.
+            return match outcome? {
+                Some(question) => self.rule_out_rival(pool, question).await,
+                None => Ok(()),
+            };
         }
         let Some(error) = last_error else {
             let silence = "it hasn't answered in time whether it has standbys";
@@ -121,17 +147,43 @@ impl Standbys {
         Err(BackendError::new(BackendErrorKind::NotReplicated, message))
     }
 
+    async fn rule_out_rival(&self, pool: &Pool, question: Question) -> Result<(), BackendError> {
+        match self.rivals.await_verdict(question).await {
+            Verdict::NoRival => Ok(()),
+            Verdict::Rival(address) => Err(refuse_beside(pool, &address)),
+            Verdict::Unknown => {
+                let stall = "a standby is away, and the URL's other hosts weren't asked in time";
+                Err(pool.error(BackendErrorKind::NotReplicated, stall))
+            }
+        }
+    }
+
+    fn has_no_rival(&self, question: Option<Question>) -> bool {
+        question.is_none_or(|it| self.rivals.judge(it) == Verdict::NoRival)
+    }
+
+    /// What the URL's hosts must be asked before a payment starts on this look.
+    fn find_question(&self, pool: &Pool, look: &Look) -> Option<Question> {
+        if pool.connector().has_one_host() {
+            return None;
+        }
+        let since = rule::find_latest_absence(look, &self.never_promoted)?;
+        let server = look.server;
+        Some(Question { server, since })
+    }
+
+    /// Returns the question that the caller still needs a verdict on.
     async fn look_until_safe(
         &self,
         pool: &Pool,
         since: Moment,
         last_error: &mut Option<BackendError>,
-    ) -> Result<(), BackendError> {
+    ) -> Result<Option<Question>, BackendError> {
         let start = clock::now();
         // Invariant 1.
         let mut seen = self.sent.load(Relaxed);
         let mut target = None;
-        loop {
+        let question = loop {
             match self.share_look(pool, &mut seen).await {
                 Ok(look) if !pool.grants.are_all_from(look.server, since) => {
                     // Invariant 2.
@@ -144,11 +196,14 @@ impl Standbys {
                         && pool.grants.were_all_synchronous(since)
                         && rule::is_synchronous(&look, &self.never_promoted);
                     let target = *target.get_or_insert(look.position);
+                    lock(&self.absences).end_for_confirmers(&look, target);
                     let obstacle = rule::find_obstacle(&look, &self.never_promoted, target);
-                    let Some(obstacle) = obstacle.filter(|_| !is_confirmed) else {
-                        break;
+                    let question = self.find_question(pool, &look);
+                    let error = match (question.map(|it| self.rivals.judge(it)), obstacle) {
+                        (Some(Verdict::Rival(address)), _) => refuse_beside(pool, &address),
+                        (_, Some(obstacle)) if !is_confirmed => self.explain(pool, &look, obstacle),
+                        _ => break question,
                     };
-                    let error = self.explain(pool, &look, obstacle);
                     let is_final = !error.kind().is_transient();
                     if is_final || clock::now().since(start) >= REPORTED_WAIT {
                         self.report_pause(pool, &error);
@@ -163,12 +218,13 @@ impl Standbys {
             }
             let waited = clock::now().since(start);
             clock::sleep((waited / 8).clamp(SHORTEST_PAUSE, LONGEST_PAUSE)).await;
-        }
-        // Otherwise a standby that always lags would be reported for each call.
-        if clock::now().since(start) < REPORTED_WAIT / 4 {
+        };
+        // Otherwise a standby that always lags would be reported for each call, and a rival whenever
+        // the last answer has become too old.
+        if clock::now().since(start) < REPORTED_WAIT / 4 && self.has_no_rival(question) {
             self.is_reported.store(false, Relaxed);
         }
-        Ok(())
+        Ok(question)
     }
 
     /// Returns a look whose number is greater than `seen`, and sets `seen` to that number.
@@ -188,9 +244,13 @@ impl Standbys {
 
     async fn send_look(&self, pool: &Pool) -> SharedLook {
         let until = clock::now() + TRUST_IN_LONE_SERVER;
-        let look = self.looker.look(pool).await?;
+        let mut look = self.looker.look(pool).await?;
+        // Invariant 5.
+        lock(&self.absences).update(&mut look);
+        let question = self.find_question(pool, &look);
         // No standby ever reaches this position, so any obstacle is somebody to wait for.
-        let is_lone = rule::find_obstacle(&look, &self.never_promoted, u64::MAX).is_none();
+        let is_lone = rule::find_obstacle(&look, &self.never_promoted, u64::MAX).is_none()
+            && self.has_no_rival(question);
         *lock(&self.lone_server) = is_lone.then_some((look.server, until));
         Ok(Arc::new(look))
     }
@@ -206,7 +266,7 @@ impl Standbys {
                 kind = BackendErrorKind::Unsupported;
             }
         }
-        pool.error(kind, &obstacle.describe(look))
+        pool.error(kind, &advice::describe(obstacle, look))
     }
 
     /// Queued calls wait without an error, so nothing else would explain the pause.
@@ -218,6 +278,11 @@ impl Standbys {
             notifier.found(pool.connector().name(), &Finding::other(problem));
         }
     }
+}
+
+fn refuse_beside(pool: &Pool, rival: &str) -> BackendError {
+    let message = advice::describe_rival(rival);
+    pool.error(BackendErrorKind::NotReplicated, &message)
 }
 
 /// It doesn't keep the backend alive, because the manager's handles own it.

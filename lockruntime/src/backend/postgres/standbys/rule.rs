@@ -8,10 +8,15 @@
 //! 2. A synchronous commit is enough, because the failover's manager knows which standbys have
 //!    confirmed it. That doesn't hold if a receiver that never counts could have confirmed it.
 //! 3. Otherwise every connected standby must have the mark.
-//! 4. If none is connected, an unused slot may belong to a standby that is about to be promoted.
+//! 4. If none is connected, an unused slot may belong to a standby that is about to be promoted. It
+//!    confirms nothing, and counts for five minutes, by the server's date or by this process's
+//!    looks. If its standby hasn't followed this server since its promotion, it is usually the
+//!    primary that has just failed, and only counts for 30 s of this process's looks.
 //! 5. A receiver with a slot whose `application_name` the user has named may be either: the read
 //!    replica that they meant, or a standby that shares the name. So it must have the mark too, but
 //!    stands in for no other, in rule 2 or 4.
+//! 6. A standby that payments go without may have been promoted, so no other host of the URL may be
+//!    a primary.
 
 use std::fmt;
 use std::time::Duration;
@@ -19,11 +24,24 @@ use std::time::Duration;
 use super::look::{Look, Receiver};
 use crate::error::ConfigError;
 use crate::net::lock_url::unquoted;
+use crate::os::clock::Moment;
 
 /// How the names and slots of backups begin. Only `pg_read_all_stats` shows that they replay nothing.
 const BACKUPS: [&str; 4] = ["pg_basebackup", "pg_receivewal", "barman", "pghoard"];
+/// The whole names or slots of other receivers that are no standbys: two backup tools, AlloyDB's
+/// uploader, and Neon's two slots. A standby's name could begin with one, as `walgreens` does.
+const OTHER_RECEIVERS: [&str; 5] = [
+    "pgmoneta",
+    "walg",
+    "wal_uploader",
+    "wal_proposer_slot",
+    "wal_retention_slot",
+];
 /// For how long an unused slot counts. It outlasts a primary that is cut off but still commits.
 const LONGEST_ABSENCE: Duration = Duration::from_mins(5);
+/// For how long the slot of a standby counts that has yet to follow a promoted server. The old
+/// primary needs less to rejoin after a switchover.
+const TIME_TO_FOLLOW: Duration = Duration::from_secs(30);
 
 /// The names and slots of the receivers that no failover promotes.
 #[derive(Debug, Default)]
@@ -50,7 +68,10 @@ impl NeverPromoted {
     /// Rule 1, by the names alone. A receiver with a slot is only exempt by that slot.
     pub(in crate::backend::postgres) fn exempts(&self, receiver: &Receiver) -> bool {
         let mut names = receiver.name.iter().chain(&receiver.slot);
-        let is_backup = |name: &String| BACKUPS.iter().any(|backup| name.starts_with(backup));
+        let is_backup = |name: &String| {
+            BACKUPS.iter().any(|backup| name.starts_with(backup))
+                || OTHER_RECEIVERS.contains(&name.as_str())
+        };
         names.any(is_backup) || is_listed(&self.0, receiver.label())
     }
 
@@ -62,7 +83,7 @@ impl NeverPromoted {
     /// Whether the user has named this receiver in a way that exempts nothing, or maybe too much.
     pub(in crate::backend::postgres) fn is_unclear(&self, receiver: &Receiver) -> bool {
         let is_shared = is_default_name(receiver.label());
-        !self.is_all() && self.has_name_of(receiver) && (is_shared || self.counts(receiver))
+        !self.is_all() && self.has_name_of(receiver) && (is_shared || self.may_promote(receiver))
     }
 
     /// The names that no receiver or slot has, as far as the role can see.
@@ -86,11 +107,26 @@ impl NeverPromoted {
     }
 
     /// Whether a failover may promote this receiver, or the owner of this unused slot.
-    pub(in crate::backend::postgres) fn counts(&self, receiver: &Receiver) -> bool {
-        let is_present = receiver.process.is_some()
-            || receiver.flushed.is_some() && receiver.unused_for < Some(LONGEST_ABSENCE);
-        receiver.is_physical && !receiver.only_copies && !self.exempts(receiver) && is_present
+    fn may_promote(&self, receiver: &Receiver) -> bool {
+        receiver.is_physical && !receiver.only_copies && !self.exempts(receiver)
     }
+
+    /// Whether payments may have to wait for this receiver or unused slot of the look.
+    pub(in crate::backend::postgres) fn counts(&self, receiver: &Receiver, look: &Look) -> bool {
+        self.may_promote(receiver) && (receiver.process.is_some() || is_expected(receiver, look))
+    }
+}
+
+/// Rule 4: whether the standby of this unused slot is still expected back.
+fn is_expected(slot: &Receiver, look: &Look) -> bool {
+    let missed_for = look.time.since(slot.away_since.unwrap_or(look.time));
+    let limit = if slot.predates_promotion {
+        TIME_TO_FOLLOW
+    } else {
+        LONGEST_ABSENCE
+    };
+    // The server's date can be older than the promotion, so the shorter limit doesn't apply to it.
+    slot.flushed.is_some() && missed_for < limit && slot.unused_for < Some(LONGEST_ABSENCE)
 }
 
 impl fmt::Display for NeverPromoted {
@@ -122,7 +158,7 @@ impl Receiver {
 
 /// Whether all standbys get this `application_name` by default: from PostgreSQL, or as Debian's
 /// `version/cluster`.
-fn is_default_name(name: &str) -> bool {
+pub(super) fn is_default_name(name: &str) -> bool {
     let version = name.split_once('/').map(|(version, _)| version);
     name == "walreceiver" || version.is_some_and(|it| it.parse::<u8>().is_ok())
 }
@@ -145,7 +181,7 @@ pub(in crate::backend::postgres) enum Obstacle<'a> {
 pub(in crate::backend::postgres) fn is_synchronous(look: &Look, exempt: &NeverPromoted) -> bool {
     let (_, listed) = parse_synchronous_names(&look.synchronous_names);
     let mut confirmers = look.receivers.iter().filter(|it| it.may_confirm(&listed));
-    !listed.is_empty() && confirmers.all(|it| exempt.counts(it) && !exempt.has_name_of(it))
+    !listed.is_empty() && confirmers.all(|it| exempt.may_promote(it) && !exempt.has_name_of(it))
 }
 
 /// Rules 3 to 5, for the log up to `target`.
@@ -154,64 +190,30 @@ pub(in crate::backend::postgres) fn find_obstacle<'a>(
     exempt: &NeverPromoted,
     target: u64,
 ) -> Option<Obstacle<'a>> {
-    let standbys = look.receivers.iter().filter(|it| exempt.counts(it));
+    let standbys = look.receivers.iter().filter(|it| exempt.counts(it, look));
     let (connected, away): (Vec<_>, Vec<_>) = standbys.partition(|it| it.process.is_some());
     let is_hidden = |standby: &&Receiver| standby.slot.is_none() && !standby.shows_details;
-    let is_behind = |standby: &&Receiver| standby.flushed < Some(target);
+    let is_behind = |standby: &&Receiver| !standby.has_flushed(target, look.position);
     if let Some(standby) = connected.iter().copied().find(is_hidden) {
         Some(Obstacle::Hidden(standby))
     } else if let Some(standby) = connected.iter().copied().find(is_behind) {
         Some(Obstacle::Behind(standby))
     } else if connected.iter().all(|it| exempt.has_name_of(it)) {
-        away.into_iter().find(is_behind).map(Obstacle::Away)
+        away.first().copied().map(Obstacle::Away)
     } else {
         None
     }
 }
 
-impl Obstacle<'_> {
-    /// Says who is awaited, and what to do.
-    pub(in crate::backend::postgres) fn describe(self, look: &Look) -> String {
-        let (Self::Hidden(standby) | Self::Behind(standby) | Self::Away(standby)) = self;
-        let label = standby.label();
-        let problem = match self {
-            Self::Hidden(_) => format!(
-                "the standby {label} uses no replication slot, so the role {} can't see whether it \
-                 has the latest writes. Give it a slot, grant that role pg_read_all_stats, or list \
-                 only standbys in synchronous_standby_names. If it already has a slot, it can't \
-                 follow this primary, so read its log",
-                look.role
-            ),
-            Self::Behind(_) => format!(
-                "the standby {label} lacks the latest writes, so a failover could lose them. Check \
-                 its link and its disk"
-            ),
-            Self::Away(_) => format!(
-                "the standby of the replication slot {label} is away, so a failover could lose the \
-                 latest writes. That counts {}. Start or repair the standby, or if it is gone for \
-                 good, run SELECT pg_drop_replication_slot('{label}')",
-                describe_absence(look)
-            ),
-        };
-        // Standbys often share a default name, which would then exempt all of them.
-        let namesakes = look.receivers.iter().filter(|it| it.name == standby.name);
-        let has_own_name = namesakes.count() == 1 && !is_default_name(label);
-        let exemption = if standby.keeps_slot || has_own_name {
-            format!("add {label}")
-        } else {
-            "give it an application_name of its own, and add that".to_owned()
-        };
-        format!("{problem}. If no failover promotes it, {exemption} to LOCK_NEVER_PROMOTED")
-    }
-}
-
-/// For how long an unused slot pauses payments on this server.
-pub(in crate::backend::postgres) fn describe_absence(look: &Look) -> &'static str {
-    if look.dates_slots {
-        "for five minutes from its last attempt to connect, or from this server's start"
-    } else {
-        "until the standby returns or its slot is dropped"
-    }
+/// Rule 6: when the latest absence of a standby began, if any standby is away. That includes a slot
+/// that has lost its log, as the slot of a promoted standby does after a while.
+pub(in crate::backend::postgres) fn find_latest_absence(
+    look: &Look,
+    exempt: &NeverPromoted,
+) -> Option<Moment> {
+    let is_away = |it: &&Receiver| it.process.is_none() && exempt.may_promote(it);
+    let away = look.receivers.iter().filter(is_away);
+    away.map(|it| it.away_since.unwrap_or(look.time)).max()
 }
 
 /// Reads `[FIRST | ANY] number (names)` or `names`: for how many receivers a commit waits, and which ones count.
@@ -232,8 +234,13 @@ pub(in crate::backend::postgres) fn parse_synchronous_names(setting: &str) -> (u
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::backend::postgres::standbys::advice;
 
     const TARGET: u64 = 10;
+
+    fn seconds_ago(seconds: u64) -> Moment {
+        Moment::END - Duration::from_secs(seconds)
+    }
 
     /// Reads a name, and then the words that say how it differs from a standby that is in sync.
     fn receiver(words: &str) -> Receiver {
@@ -242,28 +249,36 @@ mod tests {
         let is_connected = !has("away");
         let has_slot = !has("slotless");
         let is_known = !has("unreserved") && (has_slot || has("stats"));
-        let flushed = if has("behind") || has("away") {
+        let seconds = |prefix| {
+            let number = words.split(' ').find_map(|it| it.strip_prefix(prefix));
+            number.map(|it: &str| it.parse().unwrap())
+        };
+        let flushed = if has("behind") {
             TARGET - 1
+        } else if has("ahead") {
+            TARGET + 1
         } else {
             TARGET
         };
         Receiver {
             process: is_connected.then_some(1),
             name: is_connected.then(|| name.to_owned()),
-            slot: has_slot.then(|| format!("{name}_slot")),
+            slot: has_slot.then(|| format!("{name}{}", if has("bare") { "" } else { "_slot" })),
             keeps_slot: has_slot,
             is_physical: !has("logical"),
             only_copies: has("backup"),
             shows_details: has("stats"),
             flushed: is_known.then_some(flushed),
-            unused_for: (has("recently") || has("long"))
-                .then(|| Duration::from_secs(if has("long") { 300 } else { 299 })),
+            unused_for: seconds("dated=").map(Duration::from_secs),
+            away_since: seconds("missed=").map(seconds_ago),
+            predates_promotion: has("predates"),
         }
     }
 
     fn look(synchronous_names: &str, receivers: &[&str]) -> Look {
         Look {
             server: 1,
+            time: seconds_ago(0),
             role: "app".to_owned(),
             synchronous_names: synchronous_names.to_owned(),
             dates_slots: true,
@@ -296,12 +311,33 @@ mod tests {
             (&["a", "b away"], "a", "away b_slot"),
             (&["a", "b away", "c"], "a", ""),
             (&["a away"], "a", "away a_slot"),
-            (&["a away recently"], "", "away a_slot"),
-            (&["a away long"], "", ""),
+            (&["a away ahead"], "", "away a_slot"),
+            (&["a ahead"], "", "behind a_slot"),
+            (&["a away behind dated=299 missed=299"], "", "away a_slot"),
+            (&["a away dated=300"], "", ""),
+            (&["a away missed=300"], "", ""),
+            (&["a away dated=1 missed=300"], "", ""),
+            (&["a behind missed=300"], "", "behind a_slot"),
+            (&["a away predates dated=299 missed=29"], "", "away a_slot"),
+            (&["a away predates missed=30"], "", ""),
+            (&["a away predates dated=300"], "", ""),
+            (
+                &["a away predates missed=30", "b away missed=30"],
+                "",
+                "away b_slot",
+            ),
             (&["a away unreserved"], "", ""),
             (&["cdc logical behind", "clone backup slotless"], "", ""),
             (&["pg_receivewal slotless", "barman away"], "", ""),
             (&["cdc logical", "barman", "a away"], "", "away a_slot"),
+            (&["wal_uploader behind", "walg bare away"], "", ""),
+            (
+                &["wal_proposer_slot bare behind", "wal_retention away"],
+                "",
+                "",
+            ),
+            (&["pgmoneta", "a away"], "", "away a_slot"),
+            (&["walgreens bare behind"], "", "behind walgreens"),
         ] {
             let look = look("", receivers);
             let found = match find_obstacle(&look, &exempt(names), TARGET) {
@@ -311,6 +347,44 @@ mod tests {
                 Some(Obstacle::Away(it)) => format!("away {}", it.label()),
             };
             assert_eq!(found, expected, "{receivers:?} without {names}");
+        }
+    }
+
+    #[test]
+    fn the_other_hosts_matter_while_any_standby_that_can_be_promoted_is_away() {
+        for (receivers, names, expected) in [
+            (&["a", "b behind"][..], "", None),
+            (&["a", "b away missed=5"], "", Some(5)),
+            (&["a away missed=900", "b away missed=400"], "", Some(400)),
+            (&["a away unreserved"], "", Some(0)),
+            (&["a away", "barman away"], "a_slot", None),
+        ] {
+            let found = find_latest_absence(&look("", receivers), &exempt(names));
+            assert_eq!(found, expected.map(seconds_ago), "{receivers:?}");
+        }
+    }
+
+    #[test]
+    fn each_message_starts_with_its_cause_and_only_offers_a_name_with_its_risk() {
+        for (receivers, cause) in [
+            (&["a slotless"][..], "a uses no replication slot"),
+            (
+                &["a slotless", "a away"],
+                "a is connected but streams from no",
+            ),
+            (&["a behind"], "a_slot lacks the latest writes"),
+            (&["a ahead"], "a_slot has diverged"),
+            (&["a away"], "of the replication slot a_slot is away"),
+            (
+                &["a away predates"],
+                "of the replication slot a_slot hasn't",
+            ),
+        ] {
+            let look = look("", receivers);
+            let obstacle = find_obstacle(&look, &exempt(""), TARGET).unwrap();
+            let text = advice::describe(obstacle, &look);
+            assert!(text.starts_with(&format!("the standby {cause}")), "{text}");
+            assert!(text.ends_with("retries can pay twice"), "{text}");
         }
     }
 
@@ -336,7 +410,7 @@ mod tests {
         for receivers in [&["main", "main slotless"][..], &["walreceiver slotless"]] {
             let look = look("", receivers);
             let obstacle = find_obstacle(&look, &exempt(""), TARGET).unwrap();
-            let advice = obstacle.describe(&look);
+            let advice = advice::describe(obstacle, &look);
             assert!(advice.contains("application_name of its own"), "{advice}");
         }
     }
