@@ -1,13 +1,53 @@
 //! The library's tables and functions in PostgreSQL, as numbered migrations.
 //!
-//! The [guide](crate::guide::postgres#the-schema) says how to apply them, and what each is needed for. To use
-//! your own migration tool, copy each of [`MIGRATIONS`] into it. A service that only uses `within`
-//! needs only [`WITHIN`].
+//! The [guide](crate::guide::postgres#the-schema) has the usual command that applies them, and the
+//! permissions to grant afterwards. This page has the other ways, and the cases that need care.
 //!
 //! Everything is in the `lockruntime` schema. A migration only adds objects and nullable columns, or
 //! replaces a function's body with one that serves the same callers, so running instances keep
 //! working. **Beside a running service, commit each migration alone**, because calls wait for the
 //! tables that it has locked until its transaction ends.
+//!
+//! # Ways to apply it
+//!
+//! Besides `lockctl schema | psql`, you can apply the migrations in these ways, as their owner:
+//!
+//! | for | way |
+//! |---|---|
+//! | a manager on `postgres://` | `locks.migrate().await?`. To log in as another role, call `lockruntime::backend::postgres::migrate(url)` |
+//! | a service with `transaction` | `lockruntime::transaction::migrate(&db).await?` |
+//! | a service with `within`, and without migrations of its own | `lockruntime::within::migrate(&mut tx).await?`, and then commit |
+//! | [your own migration tool](#with-your-own-migration-tool) | copy the six numbered files in the repository's `lockruntime/src/schema`, which `lockctl schema N` also prints |
+//! | your own migrations in Rust | run the `sql` of each of [`MIGRATIONS`] in order, in SeaORM with `execute_unprepared`. If an upgrade adds one, run it in a new migration |
+//!
+//! Each `migrate` skips the migrations that are applied, so all instances can call it at once,
+//! beside a running service. That of `within` or `transaction` also skips a migration that it
+//! doesn't need, if its role may not apply it, or a backup is using its tables.
+//!
+//! | you use | it needs the migrations |
+//! |---|---|
+//! | `postgres://` | 1 to 5. `health`, `lockctl doctor` and `migrate` also fail without them |
+//! | `within` | 1 to 4, or [the short file](#the-short-file-for-within) |
+//! | `transaction` | 1, and 3 for [durable commits](crate::transaction#settings-of-the-server) |
+//!
+//! No call needs [migration 6](#the-optional-migration), but apply it if you can.
+//!
+//! # The short file for `within`
+//!
+//! If you only use `within`, copy `lockruntime/src/schema/within.sql` from the repository into your
+//! own migrations. `lockctl schema --within` prints the same file, and [`WITHIN`] has its text.
+//!
+//! Run it in one transaction, as most migration tools and `psql -1` do. Several instances can then
+//! apply it concurrently, and running it again takes no table lock. If the changelog ever asks you
+//! to upgrade your copy, add the new file as a new migration, because most tools reject a change to
+//! one that they have applied.
+//!
+//! The file records no migration, so if you later need the numbered ones, they all apply on top of
+//! it, and every result stays. Grant the permissions again afterwards, because they add tables.
+//! `migrate` and `lockctl schema | psql` delay no payment. But the file of migration 1 itself locks
+//! the table `lockruntime.commits`, so it waits for each open payment, and new payments wait behind
+//! it. If your own tool runs that file, give its role a `lock_timeout` of 200 ms, commit the file
+//! alone, and repeat it after a timeout.
 //!
 //! # Beside a running service
 //!
@@ -27,6 +67,9 @@
 //!
 //! # With your own migration tool
 //!
+//! - Don't let your tool split a file at semicolons, which also occur inside its functions. In
+//!   Liquibase, set `splitStatements` to `false`. In goose, put it between
+//!   `-- +goose StatementBegin` and `-- +goose StatementEnd`. That includes the short file.
 //! - Run the files from one place only, because concurrent runs of a numbered migration often fail.
 //! - If you run a file again, also run all later ones, or it reverts the functions that they
 //!   replace. To repair a schema, use `lockctl schema --reapply` instead.
