@@ -25,7 +25,7 @@
 //! | Is the lock reentrant, and can it deadlock? | [Nested calls](self::guarantees#nested-calls) and [several keys](self::guarantees#several-keys) |
 //! | Does my database transaction go inside the lock? | [What goes inside the lock](self::service#what-goes-inside-the-lock) |
 //! | What happens while the backend is down, or fails over? | [What a failure does](self::guarantees#what-a-failure-does) |
-//! | Why does my first payment on Redis fail? | [Declaring a server](self::redis#durability) |
+//! | Why does my first payment on Redis fail? | [Declaring a server](self::redis#declaring-a-server) |
 //! | Why does every retry get a 409? | [A payment with an unknown outcome](self::operating#a-payment-with-an-unknown-outcome) |
 //! | Who holds this lock, and how do I force it open? | [Looking at a lock](self::operating#looking-at-a-lock) |
 //!
