@@ -314,9 +314,9 @@ async fn a_crowded_page_hides_nothing_and_keeps_the_selection_and_the_scrolling(
         "getSelection().selectAllChildren(document.querySelector('.holders td.faint'));
          document.querySelector('.queue').parentNode.scrollTop = 700",
     );
-    // This row overtakes the open one.
+    // This row overtakes all but the open one.
     raw.run::<()>(&["SET", &wire::record("broken"), "text"]);
-    page.until_text("[data-key]", "broken");
+    page.until_text("#locks > tbody:nth-of-type(2)", "broken");
     page.until_updated(".queue");
     let owner = guards[0].owner_token().to_string();
     assert_eq!(page.evaluate("getSelection().toString().trim()"), owner);

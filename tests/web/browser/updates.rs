@@ -26,7 +26,8 @@ async fn hold_orders(locks: &LockManager, count: usize) -> Vec<LockGuard> {
     join_all((0..count).map(take)).await
 }
 
-/// Makes exactly these locks overdue, all at once, and checks that the page lists them first.
+/// Makes exactly these locks overdue, all at once, and checks that the page lists them first. An
+/// open row stays at the place of its id.
 fn expect_first(page: &mut Chromium, server: &RedisServer, count: usize, overdue: &[usize]) {
     let script = "for i = 1, #ARGV, 2 do redis.call('EXPIRE', ARGV[i], ARGV[i + 1]) end return 0";
     let mut command = ["EVAL", script, "0"].map(str::to_owned).to_vec();
@@ -43,7 +44,13 @@ fn expect_first(page: &mut Chromium, server: &RedisServer, count: usize, overdue
         sorted.join(",")
     ));
     let healthy = (0..count).filter(|id| !overdue.contains(id));
-    let order: Vec<_> = overdue.iter().copied().chain(healthy).map(key).collect();
+    let mut order: Vec<_> = overdue.iter().copied().chain(healthy).map(key).collect();
+    let open = list_texts(page, ".open .lock button");
+    let is_open = |key: &String| open.as_array().unwrap().contains(&json!(key));
+    order.retain(|key| !is_open(key));
+    for id in (0..count).filter(|id| is_open(&key(*id))) {
+        order.insert(id, key(id));
+    }
     assert_eq!(list_texts(page, ".lock button"), json!(order));
 }
 
@@ -81,7 +88,7 @@ async fn rows_that_pass_hundreds_of_others_take_a_few_layouts() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs Chromium; ./tests/run --rest runs it"]
-async fn open_rows_pass_each_other_and_keep_the_focus_the_selection_and_the_scrolling() {
+async fn open_rows_keep_their_places_the_focus_the_selection_and_the_scrolling_while_others_pass() {
     let server = RedisServer::start();
     let locks = connect(&server.url()).await;
     let guards = hold_orders(&locks, 8).await;
