@@ -78,8 +78,11 @@ async fn holders_that_have_gone_obey_the_filter_and_leave_the_table_in_view() {
     page.until("document.querySelectorAll('.lock .bad').length === 25");
     raw.run::<()>(&["FLUSHALL"]);
     page.until_text("#overduecount", "25");
-    let is_in_view = "$('table').getBoundingClientRect().top < innerHeight * 0.6";
+    let is_in_view = "$('table').getBoundingClientRect().bottom < innerHeight";
     assert_eq!(page.evaluate(is_in_view), true);
+    let shows_four = "$('overdue').children[3].getBoundingClientRect().bottom
+        <= $('overdue').parentNode.getBoundingClientRect().bottom";
+    assert_eq!(page.evaluate(shows_four), true);
     filter(&mut page, "order:24");
     assert_eq!(list_texts(&mut page, "#overdue .key"), json!(["order:24"]));
     filter(&mut page, "boleto");
