@@ -211,16 +211,6 @@ impl ServerInfo {
     pub fn add(&mut self, topic: &'static str, state: CheckState, result: impl Into<String>) {
         self.checks.push(Check::new(topic, state, result));
     }
-
-    /// Its state is `Good`, so that no script or program takes it for a problem.
-    #[cfg(feature = "redis")]
-    pub(crate) fn add_note(&mut self, topic: &'static str, result: String) {
-        let check = Check::new(topic, CheckState::Good, result);
-        self.checks.push(Check {
-            is_note: true,
-            ..check
-        });
-    }
 }
 
 #[cfg(test)]

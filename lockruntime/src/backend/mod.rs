@@ -163,6 +163,10 @@
 
 mod caller_connection;
 mod capability;
+#[cfg_attr(
+    not(feature = "cli"),
+    expect(dead_code, reason = "only `lockctl` uses all of it")
+)]
 pub(crate) mod declaration;
 mod durability;
 pub(crate) mod export;

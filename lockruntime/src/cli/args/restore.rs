@@ -70,8 +70,8 @@ Examples:
 const RECORD_HELP: &str = "\
 Without --write, this changes nothing, and prints what it would do. Compare the first keys, the app
 and the env that it prints with your service's, because a key that differs in one character protects
-nothing. Stop your service first, and run `copy` before this. A repeat corrects neither a value nor
-a TTL.
+nothing. Stop your service first, unless Redis isn't declared and every function that pays has
+\"refuse\". Run `copy` before this. A repeat corrects neither a value nor a TTL.
 
 Cells must hold the final values, as they are after the attribute's `with` and after any method in a
 placeholder, because `record` evaluates neither. Export the file as CSV: PostgreSQL's text format

@@ -25,7 +25,7 @@ fn judge(setting: &str, receivers: &[&str], replicas: &[&str]) -> Verdict {
         |name: &&str| (listed.iter()).any(|it| it == "*" || it.eq_ignore_ascii_case(name));
     let candidates = receivers.iter().copied().filter(is_listed).count();
     if replicas.is_empty() {
-        Ok("none that a failover can promote".to_owned())
+        Ok("none is connected that a failover can promote".to_owned())
     } else if listed.is_empty() {
         problem(
             "replication is asynchronous, so after a failover two calls can hold the same lock, \

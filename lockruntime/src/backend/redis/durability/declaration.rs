@@ -141,11 +141,11 @@ impl Declaration {
         format!(
             "Redis at {server} isn't declared for {names}, so calls with on_interrupted = \
              \"refuse\" or on_mark = \"refuse\" don't start. Either it is new, or it has lost its \
-             data. If your service has never made a real payment in this environment, run `lockctl \
-             init` once with its URL, or send the Redis command `SET '{key}' {DECLARED} PX {}` to \
-             that URL's database. Otherwise don't, because a retry would pay again: check the URL, \
-             app and env, and then follow the runbook in `lockruntime::guide::recovery`, \"Redis \
-             has lost its data\"",
+             data. If your service has made real payments in this environment, their retries would \
+             pay again, so check the URL, app and env, and then follow the runbook in \
+             `lockruntime::guide::recovery`, \"Redis has lost its data\". Only if it has made none, \
+             run `lockctl init` once with its URL, or send the Redis command `SET '{key}' \
+             {DECLARED} PX {}` to that URL's database",
             millis_up(FOREVER)
         )
     }

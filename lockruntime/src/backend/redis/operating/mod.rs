@@ -15,7 +15,8 @@ use super::connect::Connection;
 use super::{CONNECT_LIMIT, RedisBackend, RedisShared, SNAPSHOT_TIMEOUT, keys};
 use crate::backend::declaration::DeclarationRequest;
 use crate::backend::{
-    BackendError, BackendErrorKind, CheckState, InterruptedList, Inventory, Listing, ServerInfo,
+    BackendError, BackendErrorKind, Check, CheckState, InterruptedList, Inventory, Listing,
+    ServerInfo,
 };
 use crate::health::{Finding, Health};
 use scan::Found;
@@ -137,7 +138,11 @@ impl RedisShared {
     async fn check_declaration(&self, info: &mut ServerInfo) {
         match self.request_declaration(DeclarationRequest::Read).await {
             Ok(Some(state)) => match state.note {
-                Some(note) => info.add_note("data", note),
+                // Its state is `Good`, so that no script or program takes it for a problem.
+                Some(note) => info.checks.push(Check {
+                    is_note: true,
+                    ..Check::new("data", CheckState::Good, note)
+                }),
                 None => {
                     let result = format!("declared for {}", state.names);
                     info.add("data", CheckState::Good, result);
