@@ -9,7 +9,7 @@
 //! 2. [Choose and set up a backend](self::choosing) shares that lock between your instances.
 //! 3. [Disconnects and deploys](self::cancellation) keeps a handler from being stopped halfway.
 //! 4. [Pay once](self::payments) builds a payment that survives retries and timeouts.
-//! 5. [Retries and unknown outcomes](self::once) settles a timeout, and cancels an order safely.
+//! 5. [Retries and unknown outcomes](self::once) settles a payment after a timeout.
 //! 6. [Exactly once in a transaction](self::within) commits a result together with your rows.
 //!
 //! Only open the other pages when you need them.

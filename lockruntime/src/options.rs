@@ -72,7 +72,8 @@ pub enum OnInterrupted {
 pub enum OnMark {
     /// Run the function, in which [`HeldLock::was_interrupted`](crate::HeldLock::was_interrupted)
     /// says whether there is a mark. Use this for work that is right whatever the outcome is, such
-    /// as saving what a webhook reports.
+    /// as saving what a webhook reports. Inside the key's own payment, that method only reports
+    /// earlier attempts.
     Run,
     /// Return [`LockError::Interrupted`](crate::LockError::Interrupted), or skip the call in skip
     /// mode. Use this for work that assumes that nothing was paid, such as cancelling an order or
