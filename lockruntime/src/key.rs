@@ -32,8 +32,7 @@ const FAILED_VALUE: char = '}';
 /// `:` is escaped too, so (`"a:b"`, `"c"`) and (`"a"`, `"b:c"`) are different keys. A key of more
 /// than 512 bytes (by default) is shortened to a prefix and the SHA-256 of the whole key.
 ///
-/// Keys are compared byte by byte, so normalize values that have several spellings, such as the
-/// case of a UUID or a decomposed accent.
+/// [The attribute's page](crate::distributed_lock#the-key) says how to choose a key's values.
 ///
 /// `Display` writes the key. `Debug` writes only what [`Redact`](crate::Redact) allows. Error
 /// messages use `Debug`.

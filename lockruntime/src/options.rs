@@ -93,9 +93,7 @@ pub enum OnMark {
 
 /// How a lock is shared, as set by the `permits` and `access` arguments.
 ///
-/// All calls with `permits` on one key must use the same number, and you can't mix `permits` with
-/// `access = "read"`. A call with neither argument can use the same key: it waits until all holders
-/// have released it, and then holds it exclusively.
+/// [`permits`](crate::LockRequest::permits) says which of these can use the same key.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum Sharing {
@@ -153,10 +151,8 @@ impl fmt::Display for Sharing {
 #[non_exhaustive]
 pub enum OnLost {
     /// Once the process notices the loss, the function is dropped at its next `.await`, and the
-    /// call returns [`LockError::Lost`](crate::LockError::Lost). If the lease expires, that is
-    /// usually before another caller gets the lock. If the backend loses the lock, noticing can
-    /// take [a third of the lease](crate::guide::guarantees#what-is-not-guaranteed), or all of it
-    /// if the process can't reach the backend.
+    /// call returns [`LockError::Lost`](crate::LockError::Lost). It can
+    /// [notice late](crate::guide::guarantees#what-is-not-guaranteed).
     #[default]
     Cancel,
     /// The function keeps running without the lock, and the call returns the function's value.

@@ -128,8 +128,8 @@ impl JobRequest {
     /// Sets how long a run may take until [`JobRun::should_stop`] returns `true`. Unlimited by
     /// default, so a run that hangs blocks the job until its process ends.
     ///
-    /// A run that continues is cancelled at its next `.await` after a grace. The grace is a quarter
-    /// of the period or half the limit, whichever is longer, but at most 14 s.
+    /// A run that continues is cancelled at its next `.await` after
+    /// [a grace](crate::guide::settings#time-limits).
     pub fn limit(mut self, limit: Duration) -> Self {
         self.limit = Some(limit);
         self

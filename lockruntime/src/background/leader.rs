@@ -147,9 +147,8 @@ impl LeaderRequest {
 
     /// Waits for the lock, and then calls `step` in a loop, until the manager shuts down.
     ///
-    /// Spawn the future, or pass it to [`serve`](LockManager::serve) as a worker's server. At a
-    /// shutdown, it waits for the current step, releases the lock, and returns `Ok`. Annotated
-    /// functions in the step use this manager.
+    /// The future starts and stops like that of [`run_term`](Self::run_term), with the current step
+    /// in place of the function.
     ///
     /// There is no pause between steps, so a step with nothing to do should sleep briefly. After an
     /// error, a panic, a [`timeout`](Self::timeout) or a lost lock, the next instance leads. This
@@ -199,12 +198,8 @@ impl LeaderRequest {
 
     /// Starts the election in a task, and returns a handle that tells whether this instance leads.
     ///
-    /// The instance leads until its lock is lost, and then queues again. At a shutdown, the
-    /// flag falls, but the lock stays until you call [`Leadership::resign`], drop the last handle,
-    /// or the budget ends. So resign when your work has stopped.
-    ///
-    /// **A flag doesn't stop work that has started**, so after a lost lock, that work can overlap
-    /// with the next leader's. [`run_term`](Self::run_term) cancels it instead.
+    /// The instance leads until its lock is lost, and then queues again. [`Leadership`] says when
+    /// to resign, and why work under a flag can overlap with the next leader's.
     ///
     /// # Examples
     ///

@@ -157,9 +157,8 @@ pub enum LockError {
         /// Whether both this call and an enclosing call have `transaction`.
         in_transaction: bool,
     },
-    /// The call's `permits` or `access` conflicts with that of the current holders. All calls with
-    /// `permits` on one key must use the same number, and you can't mix `permits` with
-    /// `access = "read"`.
+    /// The call's `permits` or `access` conflicts with that of the current holders.
+    /// [`permits`](crate::LockRequest::permits) has the rules.
     #[error(
         "lock {key:?} is held with {present}, but this call uses {requested}; all callers of a \
          key must use the same setting (to change it, see `guide::key_changes`)"
@@ -217,7 +216,7 @@ pub enum LockError {
     /// function didn't run again.
     ///
     /// **Check the earlier request before you send this one with a new key**, because both would
-    /// then be paid. Retries also get this error if a deploy has changed what the fingerprint reads.
+    /// then be paid. See [Another request](crate::guide::errors#another-request).
     #[error("lock {key:?}: {}", other_request(*.interrupted))]
     #[non_exhaustive]
     OtherRequest {
@@ -238,10 +237,8 @@ pub enum LockError {
     /// [recorded result](crate::guide::lasting_results#serving-recorded-results), whose request is
     /// unknown.
     ///
-    /// If the function's own value in the backend is wrong or missing, correct it with
-    /// `lockctl resolve KEY --done JSON --replace`, where the JSON is the `T` of a `Result<T, E>`.
     /// **Don't delete a result**, because the next call would repeat the work.
-    /// [The runbook](crate::guide::operating#retries-are-refused) has the other cases.
+    /// [The runbook](crate::guide::operating#retries-are-refused) says what to do.
     #[error("lock {key:?}: {}", no_result(.reason, *.claimed))]
     #[non_exhaustive]
     NoResult {

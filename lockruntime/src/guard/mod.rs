@@ -151,8 +151,7 @@ impl LockGuard {
         self.lock.each()
     }
 
-    /// Returns the fencing token, which is greater than that of any earlier holder of the key; see
-    /// [`HeldLock::fencing_token`].
+    /// Returns the fencing token; see [`HeldLock::fencing_token`].
     #[must_use]
     pub fn fencing_token(&self) -> FencingToken {
         self.lock.fencing_token()
@@ -166,7 +165,7 @@ impl LockGuard {
     }
 
     /// Returns the time until the lease expires or `max_hold` is reached; see
-    /// [`HeldLock::remaining`]. It is zero once the lock is lost.
+    /// [`HeldLock::remaining`].
     #[must_use]
     pub fn remaining(&self) -> Duration {
         self.lock.remaining()

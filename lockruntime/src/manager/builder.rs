@@ -183,9 +183,8 @@ impl LockManagerBuilder {
     /// It must be between 100 ms and 60 s, and defaults to 2 s. A value below four
     /// [`heartbeat`](Self::heartbeat) intervals is raised to four intervals.
     ///
-    /// If a process dies while its calls are queued, the callers behind them are delayed by up to
-    /// this timeout plus one interval. If the server is unresponsive for longer than this timeout,
-    /// calls lose their places and rejoin the queue.
+    /// See [how a waiter can lose its place](crate::guide::guarantees#the-queue), and
+    /// [how long a dead one delays the others](crate::guide::settings#time-limits).
     pub fn presence_timeout(mut self, timeout: Duration) -> Self {
         self.defaults.timing.presence_timeout = timeout;
         self

@@ -20,8 +20,7 @@ use crate::telemetry::{CallSite, NO_TEMPLATE};
 /// A request for one or more locks, created by [`LockManager::lock`] or [`LockManager::lock_all`].
 ///
 /// Nothing happens until you await [`acquire`](Self::acquire), [`run`](Self::run) or one of their
-/// variants. If you drop one of these futures, the call leaves the queue in the background, and
-/// releases the lock if it was just acquired.
+/// variants.
 ///
 /// ```
 /// use std::time::Duration;
@@ -165,8 +164,7 @@ impl<'a, Choice> LockRequest<'a, Choice> {
     /// Sets how long the lock lasts without a renewal.
     ///
     /// It must be between 100 ms and 24 h (60 s on a quorum). Otherwise the call returns
-    /// [`LockError::InvalidLease`]. The lease is renewed whenever a third of it has passed, so a
-    /// 30 s lease is renewed every 10 s.
+    /// [`LockError::InvalidLease`]. The lease is renewed whenever a third of it has passed.
     pub fn lease(mut self, lease: Duration) -> Self {
         self.options.lease = Some(lease);
         self
@@ -177,9 +175,8 @@ impl<'a, Choice> LockRequest<'a, Choice> {
     /// Zero tries once. Defaults to the manager's `wait`, which is unlimited unless you set it. The
     /// `try_…` and `…_or_skip` methods never wait.
     ///
-    /// Even without a timeout, a call doesn't wait forever for an unreachable backend. It retries
-    /// for the length of its lease, and then returns [`LockError::Backend`]. If this manager has
-    /// never reached the backend, it returns that error immediately.
+    /// Even without a timeout, a call doesn't wait forever for an unreachable backend.
+    /// [The guide](crate::guide::errors#errors-of-the-backend) says how long it retries.
     pub fn wait(mut self, wait: Duration) -> Self {
         self.options.wait = Some(wait);
         self

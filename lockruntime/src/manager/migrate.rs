@@ -10,9 +10,7 @@ impl LockManager {
     /// It connects with the manager's credentials and certificates. All instances of a service can
     /// call it at startup, because they take turns.
     ///
-    /// It skips the optional migration 6 if the role isn't allowed to apply it, if its table can't
-    /// be locked within three seconds, or if that table is in a publication. `lockctl doctor` then
-    /// says so.
+    /// It [can skip the optional migration 6](crate::schema#the-optional-migration).
     ///
     /// On Redis and in memory it does nothing, and returns 0. If you use `transaction` with those
     /// backends, call `transaction::migrate`.

@@ -222,8 +222,7 @@ impl LockManager {
 
     /// Creates a manager from the URL in the `LOCK_URL` environment variable.
     ///
-    /// If the URL has no `app` or `env`, they default to `LOCK_APP` and `LOCK_ENV`. An empty
-    /// variable counts as unset.
+    /// The URL is as in [`from_url`](Self::from_url). An empty variable counts as unset.
     ///
     /// # Errors
     ///
@@ -377,9 +376,6 @@ impl LockManager {
 
     /// Creates a request to lock `key` without the attribute, for example to get a guard.
     ///
-    /// Nothing is locked until you await [`acquire`](LockRequest::acquire),
-    /// [`run`](LockRequest::run) or one of their variants.
-    ///
     /// To lock the same key as an annotated function, build it with `key!`. `format!` produces a
     /// different key if a value contains a `:`, and a plain `"boleto:<id>"` is one key for all ids.
     ///
@@ -414,8 +410,7 @@ impl LockManager {
     /// total time.
     ///
     /// Every process acquires keys in the same order, so two `lock_all` calls can't deadlock each
-    /// other. Nested calls still can, if one function holds A and then locks B while another holds
-    /// B and then locks A. Set `wait` in that case.
+    /// other. [Nested calls still can](crate::guide::guarantees#several-keys).
     ///
     /// Each key has its own fencing token; see [`HeldLock::each`](crate::HeldLock::each). Duplicate
     /// keys are locked once. With no keys, or more than 10,000, the call returns

@@ -68,15 +68,13 @@ impl LockManager {
     ///    [`shutdown`](Self::shutdown) starts with the remaining time. A handler that has acquired
     ///    a lock gets its later ones. Others get [`LockError::ShuttingDown`], also from `within`.
     /// 3. `serve` returns when the server and all started work have finished. If the budget runs
-    ///    out first, it logs a warning, drops the server and returns `Ok(())`. Another warning
-    ///    counts the results of `once` that the backend hasn't confirmed, or else the other
-    ///    releases. It never exits the process.
+    ///    out first, it logs a warning, drops the server and returns `Ok(())`. It never exits the
+    ///    process.
     ///
-    /// With 20 s, started work has at least 14 s. The
-    /// [guide](crate::guide::cancellation#shutting-down-a-service) explains how to choose a budget.
-    /// Without `RunToEnd`, this waits for your server, and for each function that holds a lock. If
-    /// you clean up afterwards, put a timeout around that, because sqlx's `db.close()`, for
-    /// example, waits for a handler that hangs.
+    /// The [guide](crate::guide::cancellation#shutting-down-a-service) explains how to choose a
+    /// budget. Without `RunToEnd`, this waits for your server, and for each function that holds a
+    /// lock. If you clean up afterwards, put a timeout around that, because sqlx's `db.close()`,
+    /// for example, waits for a handler that hangs.
     ///
     /// If the server returns or panics before the signal, the locks shut down first, and `serve`
     /// then does the same. A call of `shutdown` elsewhere also stops the server, but skips the

@@ -14,9 +14,8 @@ use crate::schema::script;
 ///
 /// All instances of a service can call this at the same time, because they take turns. If the
 /// database already has everything that `transaction` needs, the pool's role only needs permission
-/// to read `lockruntime.migrations`. It skips the other migrations if the role isn't allowed to
-/// apply them, or if a backup is using their tables, and migration 6 also if its table is in a
-/// publication.
+/// to read `lockruntime.migrations`. It
+/// [can skip the other migrations](crate::schema#ways-to-apply-it).
 ///
 /// ```
 /// # use lockruntime::transaction::{AsDatabase, Driver};

@@ -17,9 +17,8 @@ use crate::telemetry::in_current_span;
 /// The tower layer needs our feature `axum`, but it also works with tonic and with axum before 0.8.
 /// See [Other frameworks](crate::guide::frameworks).
 ///
-/// A client that gives up closes its connection, and the server drops the handler. That releases
-/// its lock while a write may still be in flight, so the next holder reads the old value. If the
-/// handler has charged a bank, nothing is stored for the client's retry. With this layer:
+/// The guide explains
+/// [what a disconnect does without it](crate::guide::cancellation#a-client-that-disconnects).
 ///
 /// | When the client disconnects | The handler |
 /// |---|---|

@@ -75,11 +75,7 @@ const LONGEST_QUORUM_LEASE: Duration = Duration::from_secs(60);
 /// A backend for a single Redis, Sentinel or Redis Cluster. It needs Redis 6.2 or later, or a
 /// compatible server.
 ///
-/// The backend opens one connection to each server, no matter how many locks and waiters there are.
-/// All requests share the connection, and handoff messages arrive on it (RESP3). With RESP2, a
-/// second connection receives these messages. On a single Redis, each tokio runtime that makes many
-/// lock calls opens its own connection too; see
-/// [`LockManagerBuilder::direct`](crate::LockManagerBuilder::direct).
+/// The guide lists [its connections](crate::guide::redis#connections).
 pub struct RedisBackend {
     shared: Arc<RedisShared>,
 }

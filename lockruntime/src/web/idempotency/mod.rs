@@ -44,8 +44,8 @@ const LARGEST_RESPONSE_LIMIT: usize = 4 * 1_024 * 1_024;
 /// Idempotency-Key HTTP Header Field*. The [guide](crate::guide::idempotency) has
 /// [the order of layers](crate::guide::idempotency#the-order-of-layers), which matters.
 ///
-/// A client that gets no response retries with the same key. The handler runs once, and the layer
-/// stores the status, headers and body of its response with the TTL that you set.
+/// The handler runs once, and the layer stores the status, headers and body of its response with
+/// the TTL that you set.
 ///
 /// | Request | Response |
 /// |---|---|
@@ -94,9 +94,7 @@ const LARGEST_RESPONSE_LIMIT: usize = 4 * 1_024 * 1_024;
 /// # When the client disconnects
 ///
 /// A handler runs to completion even if its client disconnects, so that a retry gets its response.
-/// After a disconnect, the handler moves to a new task, and keeps its lock manager. It only keeps
-/// the task-local values of outer layers if [`RunToEnd`](super::RunToEnd) is outside those. A
-/// timeout inside this layer cancels the handler midway.
+/// After a disconnect, the handler moves to a new task, and keeps its lock manager.
 ///
 /// Your server's graceful shutdown doesn't wait for a handler whose client has disconnected, so add
 /// `RunToEnd` and run the server in [`LockManager::serve`]. The whole handler counts as started
@@ -134,15 +132,13 @@ const LARGEST_RESPONSE_LIMIT: usize = 4 * 1_024 * 1_024;
 ///
 /// This layer's keys are hashes, so give a charge
 /// [its own key](crate::guide::idempotency#the-layer), by which you can look it up. Then choose
-/// `Run`, or this layer still answers 409 after the payment is settled. In a running service,
-/// switch in a later deploy, after the last old instance has exited and you have resolved the marks
-/// that old instances left, because only `Refuse` stops their retries.
+/// `Run`, or this layer still answers 409 after the payment is settled. In a running service, that
+/// [takes two deploys](crate::guide::key_changes#from-refuse-to-run).
 ///
 /// With [`OnInterrupted::Run`], the layer logs a warning and the handler runs again. It can call
 /// [`HeldLock::was_interrupted`](crate::HeldLock::was_interrupted) to find out whether it must
 /// check for earlier work. A lookup that finds nothing is no proof, so return an error then,
-/// instead of charging. Catch panics outside this layer, because inside it a panic becomes a 500,
-/// which leaves no mark with `Run`. The handler gets the key's lock in one of two ways:
+/// instead of charging. The handler gets the key's lock in one of two ways:
 ///
 /// * From the request's extensions: `Option<Extension<HeldLock>>` in axum,
 ///   `Option<ReqData<HeldLock>>` in actix-web. It is `None` for a request without a key.
