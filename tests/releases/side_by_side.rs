@@ -426,6 +426,7 @@ fn today_pays_on_a_server_that_the_release_has_declared_and_stops_where_it_has_f
     assert_eq!(today.ask("pay-in kit 2"), "paid");
 
     release.ask("lose kit");
+    assert_eq!(lockctl(&storage.url(), &["retire"]).code, 0);
     for peer in [&mut today, &mut release] {
         assert_eq!(peer.ask("pay-in kit 3"), "stopped");
     }

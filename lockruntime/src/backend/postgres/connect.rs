@@ -188,14 +188,16 @@ impl Connector {
     }
 
     /// The id of the primary at this host. A standby gives an error of the kind `ReadOnly`. This
-    /// changes neither which host the pool prefers, nor what is known of the credentials.
+    /// changes neither which host the pool prefers, nor what is known of the credentials. The caller
+    /// limits the time, because after `connect_timeout`, a silent host would look like a stopped one.
     pub(super) async fn identify_primary(&self, server: &Server) -> Result<ServerId, BackendError> {
         let none = |NoCredentials(kind, reason)| server.error(kind, &reason);
         let supplied = match &self.supplier {
             Some(supplier) => Some(supplier.get().await.map_err(none)?),
             None => None,
         };
-        let opened = self.in_time(server, supplied.as_deref(), Purpose::Other);
+        let login = self.build_login(supplied.as_deref());
+        let opened = self.open(server, &login, Purpose::Other);
         let mut connection = opened.await.map_err(|refusal| refusal.error)?;
         let row = connection.row(IDENTITY, &[], self.timeout).await?;
         // A pooler can send each statement to another server.
@@ -244,12 +246,7 @@ impl Connector {
         }
     }
 
-    async fn in_time(
-        &self,
-        server: &Server,
-        supplied: Option<&Supplied>,
-        purpose: Purpose<'_>,
-    ) -> Result<Connection, Refusal> {
+    fn build_login(&self, supplied: Option<&Supplied>) -> Config {
         let mut login = self.login.clone();
         if let Some(Supplied { credentials, .. }) = supplied {
             login.password(&credentials.password);
@@ -257,6 +254,16 @@ impl Connector {
                 login.user(user);
             }
         }
+        login
+    }
+
+    async fn in_time(
+        &self,
+        server: &Server,
+        supplied: Option<&Supplied>,
+        purpose: Purpose<'_>,
+    ) -> Result<Connection, Refusal> {
+        let login = self.build_login(supplied);
         let opened = clock::within(self.timeout, self.open(server, &login, purpose)).await;
         opened.unwrap_or_else(|| {
             let cause = match server.find_slow_lookup() {

@@ -103,6 +103,22 @@ async fn a_silent_host_stops_no_payment_and_hides_no_other_primary() {
 }
 
 #[tokio::test]
+async fn a_known_rival_that_goes_silent_stays_one_despite_a_short_connect_timeout() {
+    let site = Site::start(true);
+    let rival = Proxy::before(&site.standby.address());
+    let hosts = format!("{},{}", site.primary.address(), rival.address());
+    let url = url(&hosts, DATABASE) + "&connect_timeout=1";
+    let bank = Bank::default();
+    let locks = site.give_up_standby(&url, &bank).await;
+    site.standby.promote();
+    skip(13).await;
+    assert!(bank.assert_paused(&locks).await.contains("a primary too"));
+    rival.black_hole();
+    skip(13).await;
+    assert!(bank.assert_paused(&locks).await.contains("a primary too"));
+}
+
+#[tokio::test]
 async fn a_second_address_of_the_primary_is_no_rival_and_is_asked_every_ten_seconds() {
     let site = Site::start(true);
     let alias = Proxy::before(&site.primary.address());

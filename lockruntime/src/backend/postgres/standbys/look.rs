@@ -157,7 +157,7 @@ impl Looker {
                 }
                 row.optional("promotion")?
             }
-            Err(error) if is_outage(&error) => return Err(error),
+            Err(error) if error.kind().is_transient() => return Err(error),
             Err(_) => None,
         };
         *lock(&self.promotion) = Some((server, promotion));
@@ -185,13 +185,6 @@ impl Looker {
             rows => read(pool, &rows?),
         }
     }
-}
-
-fn is_outage(error: &BackendError) -> bool {
-    matches!(
-        error.kind(),
-        BackendErrorKind::Timeout | BackendErrorKind::Unreachable
-    )
 }
 
 fn read(pool: &Pool, rows: &[Row]) -> Result<Look, BackendError> {

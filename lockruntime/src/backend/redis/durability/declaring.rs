@@ -59,6 +59,8 @@ impl RedisShared {
         let change = match request {
             DeclarationRequest::Read => return Ok(Some(state)),
             DeclarationRequest::Declare => declaration.build_write(),
+            // An undeclared server may have the value `lost`, which also stops processes of 0.5.0.
+            DeclarationRequest::Retire if !state.is_declared() => return Ok(Some(state)),
             DeclarationRequest::Retire => declaration.build_delete(),
         };
         send(&connection, &change).await?;
