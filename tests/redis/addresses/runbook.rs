@@ -119,6 +119,7 @@ async fn the_runbooks_move_works_with_the_default_user_off_and_survives_a_restar
     let site = Site::new();
     let users = Settings::default()
         .append_only()
+        .undeclared()
         // Without these permissions, Redis 7.0 drops the scripts' writes when it loads its file.
         .line("user default off ~* &* +@all")
         .line("user admin on >word ~* &* +@all")
