@@ -99,6 +99,10 @@ async fn the_readme_takes_turns_then_pays_once_and_the_guide_starts_on_an_empty_
     assert!(elapsed >= Duration::from_secs(4), "the calls overlap");
     assert_eq!(charges, 2);
 
+    let (_, rest) = README.split_once("$ lockctl --url '").unwrap();
+    let (url, command) = rest.lines().next().unwrap().split_once("' ").unwrap();
+    let url = url.replace("127.0.0.1:6379", &machine.redis.address());
+    assert_eq!(tests::lockctl::lockctl(&url, &[command]).code, 0);
     let (_, charges) = machine.follow(README, program, "readme_once").await;
     assert_eq!(charges, 1);
 

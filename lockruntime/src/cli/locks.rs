@@ -131,9 +131,9 @@ pub(super) async fn list(
                 "ls doesn't list stored results or marks of interrupted attempts; to check a key: {}",
                 screen.advice.command("show", "KEY", &database_option)
             )?;
+            declaration::write_note(locks, screen).await?;
         }
         if locks.has_storage() {
-            declaration::write_note(locks, screen).await?;
             hint(locks, pattern, "ls", screen).await?;
         }
     }

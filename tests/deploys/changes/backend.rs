@@ -119,6 +119,7 @@ async fn a_move_from_redis_to_postgres_charges_each_boleto_once() {
 async fn a_move_to_another_app_charges_each_boleto_once() {
     let redis = RedisServer::start_durable();
     let new = format!("redis://{}?app=renamed&env=prod", redis.address());
+    tests::lockctl::init(&new);
     assert_one_charge_each([&redis.url(), &new]).await;
 }
 

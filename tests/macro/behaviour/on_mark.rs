@@ -449,7 +449,7 @@ async fn lock_a_slow_list(delays: &[Duration], watchdog: bool) -> Outcome<Durati
 async fn a_long_list_outlasts_its_wait_and_a_lease_that_only_it_renews() {
     // The first answer alone takes longer than the wait and the lease.
     let slow = timing::lease().max(Duration::from_secs(1)) * 3 / 2;
-    let mut delays = vec![Duration::ZERO; slow.as_secs() as usize * 4 + 8];
+    let mut delays = vec![Duration::ZERO; usize::try_from(slow.as_secs()).unwrap() * 4 + 8];
     delays[0] = slow;
     let (renewed, unrenewed) = tokio::join!(
         lock_a_slow_list(&delays, true),

@@ -70,6 +70,7 @@ async fn after_the_readme_both_kinds_of_lock_have_the_names_that_the_reader_chos
     let redis = RedisServer::start_durable();
     // other names than those of the static manager, to show which manager a call uses
     let lock_url = format!("redis://{}?app=shop&env=test", redis.address());
+    tests::lockctl::init(&lock_url);
     let instance = Instance::start("within_after_readme", &url, Some(&lock_url)).await;
     for _ in 0..2 {
         let paid = instance.pay("8e03", "990").await;
