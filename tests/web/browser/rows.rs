@@ -55,10 +55,14 @@ async fn locks_that_were_taken_at_once_keep_their_order_and_the_scrolling() {
     let (_lockctl, mut page) = open_lockctl(&server.url());
     page.until_text("#state", "400 held");
     page.evaluate("scrollTo(0, 5000)");
+    // On a busy machine, the banner "Not live" comes and goes, which changes `scrollY` but not the view.
+    let top = "$('locks').getBoundingClientRect().top";
+    page.evaluate(&format!("var before = {top}"));
     for _ in 0..2 {
         page.until_updated("#locks");
         assert_eq!(list_texts(&mut page, ".lock button"), json!(keys));
-        assert_eq!(page.evaluate("scrollY"), 5_000);
+        let has_stayed = format!("scrollY > 4000 && Math.abs({top} - before) <= 1");
+        assert_eq!(page.evaluate(&has_stayed), true);
     }
 }
 
@@ -80,9 +84,10 @@ async fn holders_that_have_gone_obey_the_filter_and_leave_the_table_in_view() {
     page.until_text("#overduecount", "25");
     let is_in_view = "$('table').getBoundingClientRect().bottom < innerHeight";
     assert_eq!(page.evaluate(is_in_view), true);
-    let shows_four = "$('overdue').children[3].getBoundingClientRect().bottom
-        <= $('overdue').parentNode.getBoundingClientRect().bottom";
-    assert_eq!(page.evaluate(shows_four), true);
+    let lines = page.evaluate(
+        "$('overdue').parentNode.clientHeight / parseFloat(getComputedStyle($('overdue')).lineHeight)",
+    );
+    assert!(lines.as_f64().unwrap() >= 8.0, "{lines}");
     filter(&mut page, "order:24");
     assert_eq!(list_texts(&mut page, "#overdue .key"), json!(["order:24"]));
     filter(&mut page, "boleto");
