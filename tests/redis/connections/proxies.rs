@@ -15,7 +15,7 @@ use super::contend;
 /// Whether twemproxy closes the connection at this request of a manager.
 fn is_unknown_to_twemproxy(request: &Request) -> bool {
     !(request.is_script()
-        || ["PING", "AUTH", "DEL", "PTTL"]
+        || ["PING", "AUTH", "DEL", "GET", "PTTL"]
             .iter()
             .any(|name| request.is(name)))
 }

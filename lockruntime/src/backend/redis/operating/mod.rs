@@ -180,12 +180,10 @@ impl RedisShared {
                     for problem in supervisor.iter().flat_map(|it| it.list_sentinel_problems()) {
                         info.add("sentinels", CheckState::Warning, problem);
                     }
+                    self.check_declaration(&mut info).await;
                     self.check_confirmation(&mut info, &address).await;
                     self.check_failover(&mut info, &connection).await;
-                    let trial = self.try_lock(&connection).await;
-                    // A proxy may have closed the connection, which the trial has replaced by now.
-                    self.check_declaration(&mut info).await;
-                    match trial {
+                    match self.try_lock(&connection).await {
                         Ok(()) => info.add(
                             "lock",
                             CheckState::Good,
