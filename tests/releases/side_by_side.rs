@@ -443,7 +443,7 @@ fn init_beside_a_paying_release_stops_neither() {
     let storage = Storage::new(Some(server), None);
     let mut release = Peer::released(&storage);
     let mut today = Peer::today(&storage);
-    assert_eq!(release.ask("once guard first 100")["ran"], true);
+    assert_eq!(release.ask("retry guard first refuse")["ran"], true);
     for round in 0..2 {
         tests::lockctl::init(&storage.url());
         // The release compares the declaration on each new connection, and then rewrites it.
@@ -452,7 +452,7 @@ fn init_beside_a_paying_release_stops_neither() {
             raw.run::<String>(&["GET", &wire::declaration()]) != "cleared"
         });
         for (name, peer) in [("old", &mut release), ("new", &mut today)] {
-            let answer = peer.ask(&format!("once guard {name}-{round} 100"));
+            let answer = peer.ask(&format!("retry guard {name}-{round} refuse"));
             assert_eq!(answer["ran"], true, "{answer}");
         }
     }
