@@ -23,6 +23,7 @@ fn is_unknown_to_twemproxy(request: &Request) -> bool {
 #[tokio::test(flavor = "multi_thread")]
 async fn locks_work_through_a_proxy_that_hangs_up_at_every_other_command() {
     let server = RedisServer::start();
+    server.raw().declare();
     let proxy = Proxy::before(&server.address());
     proxy.hang_up_at(is_unknown_to_twemproxy);
     let url = format!("{}&protocol=2", server.url_at(&proxy.address()));
