@@ -3,9 +3,10 @@
 #![expect(clippy::print_stdout, reason = "the program shows what happens")]
 
 use std::net::SocketAddr;
+use std::time::Duration;
 
 use axum::{Json, Router};
-use examples::{Call, Server};
+use examples::{Call, Response, Server};
 use lockruntime::LockManager;
 use sqlx::{PgPool, query_scalar, raw_sql};
 use tokio::net::TcpListener;
@@ -44,9 +45,11 @@ async fn send_requests(
     db: &PgPool,
     bank: &watch::Sender<Status>,
 ) -> Result<(), Error> {
-    let post = async |path: &str, headers: &[&str], json: &str, expected: (u16, i64)| {
+    let post = async |path: &str, headers: &[&str], json: &str| {
         let call = Call::post_with(address, path, headers, json).await?;
-        let response = call.response().await?;
+        call.response().await
+    };
+    let check = async |response: Response, expected: (u16, i64)| {
         let balance = query_scalar("SELECT balance FROM accounts");
         let balance: i64 = balance.fetch_one(db).await?;
         println!(
@@ -61,7 +64,21 @@ async fn send_requests(
     let withdraw = async |key: &str, expected| {
         let header = format!("Idempotency-Key: {key}");
         let json = r#"{"cents": 300}"#;
-        post("/accounts/1/payments", &[&header], json, expected).await
+        let response = post("/accounts/1/payments", &[&header], json).await?;
+        check(response, expected).await
+    };
+    // While the job checks a payment, its webhook answers 503, and a bank then repeats the event.
+    let notify = async |event: &str, expected| {
+        let mut response = post("/webhook", &[], event).await?;
+        for _ in 0..5 {
+            if response.status != 503 {
+                break;
+            }
+            println!("  503 {}, so the bank repeats its event", response.content);
+            tokio::time::sleep(Duration::from_secs(1)).await;
+            response = post("/webhook", &[], event).await?;
+        }
+        check(response, expected).await
     };
 
     println!("A withdrawal reserves its money, and the bank answers \"pending\".");
@@ -74,11 +91,11 @@ async fn send_requests(
     let event = format!(r#"{{"id": "{id}"}}"#);
     println!("The payment fails, and its webhook frees the money.");
     bank.send(Status::Failed)?;
-    post("/webhook", &[], &event, (200, 1000)).await?;
+    notify(&event, (200, 1000)).await?;
 
     println!("The bank pays after all, so a dispute blocks the account.");
     bank.send(Status::Paid)?;
-    post("/webhook", &[], &event, (200, 1000)).await?;
+    notify(&event, (200, 1000)).await?;
     withdraw("second", (409, 1000)).await?;
 
     println!("A person confirms the payment, and a retry sees that.");
