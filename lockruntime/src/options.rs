@@ -86,8 +86,8 @@ pub enum OnMark {
     /// charge that has succeeded, move the body into a function without the attribute, and call
     /// that from both. **Never change `on_mark` for this**, because it protects the other callers.
     ///
-    /// The call also fails after [Redis has lost its data](crate::guide::recovery#redis-has-lost-its-data),
-    /// because the marks are then gone. On one Redis and on Sentinel, that takes a further request.
+    /// The call also fails on a Redis that [isn't declared](crate::guide::redis#declaring-a-server),
+    /// because its marks may be gone. On one Redis and on Sentinel, that takes a further request.
     Refuse,
 }
 

@@ -256,7 +256,7 @@ impl LockManager {
     /// # Ok(()) }
     /// ```
     ///
-    /// Tests share their process, so a [fixture](crate::guide::service#testing-it) should ignore
+    /// Tests share their process, so a [fixture](crate::testing#testing-a-handler) should ignore
     /// the error: `LockManager::memory().install().ok();`. All tests then share the first manager's
     /// keys and stored results.
     ///

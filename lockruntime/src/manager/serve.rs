@@ -105,8 +105,8 @@ impl LockManager {
     /// - A call with `within` holds no lease, so the process can exit during one, which rolls it
     ///   back. To make the shutdown wait, call it in a handler or a job, or inside `run_to_end`.
     ///   Give it a `wait`, because a shutdown can't interrupt it while it waits for its key.
-    /// - Each lock [behind `IdempotencyKeys`](crate::guide::idempotency#the-layer) needs a `wait`
-    ///   too.
+    /// - Each lock [behind `IdempotencyKeys`](crate::guide::idempotency#during-a-shutdown) needs a
+    ///   `wait` too.
     ///
     /// # With actix-web
     ///

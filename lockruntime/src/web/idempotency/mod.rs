@@ -98,7 +98,7 @@ const LARGEST_RESPONSE_LIMIT: usize = 4 * 1_024 * 1_024;
 ///
 /// Your server's graceful shutdown doesn't wait for a handler whose client has disconnected, so add
 /// `RunToEnd` and run the server in [`LockManager::serve`]. The whole handler counts as started
-/// work, so [its locks need a `wait`](crate::guide::idempotency#the-layer).
+/// work, so [its locks need a `wait`](crate::guide::idempotency#during-a-shutdown).
 ///
 /// # Locks inside the handler
 ///
@@ -271,9 +271,9 @@ impl IdempotencyKeys<()> {
     /// logs a warning. Add your authentication layer after this one, so that it runs first. For
     /// public routes, see [`allow_anonymous`](Self::allow_anonymous).
     ///
-    /// Requests with a key get 500 unless `keep` is between 1 ms and ten years, and on a quorum, which
-    /// can't store results. If the backend is unreachable, they get 503 and the handler doesn't
-    /// run.
+    /// Requests with a key get 500 unless `keep` is between 1 ms and ten years or is
+    /// `Duration::MAX`, and on a quorum, which can't store results. If the backend is unreachable,
+    /// they get 503 and the handler doesn't run.
     #[must_use]
     pub fn per_user<R>(
         locks: LockManager,
