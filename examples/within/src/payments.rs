@@ -7,7 +7,7 @@ use sqlx::{PgConnection, PgPool};
 // All programs that change these rows need the same `app` and `env`.
 pub static LOCKS: LazyLock<LockManager> = LazyLock::new(|| LockManager::without_storage("billing", "prod").unwrap());
 
-#[distributed_lock(key = "payment:<user>:<key>", once = "24h", fingerprint = cents, wait = "5s", within = tx, manager = LOCKS)]
+#[distributed_lock(key = "payment:<user>:<key>", once = "forever", fingerprint = cents, wait = "5s", within = tx, manager = LOCKS)]
 async fn pay(tx: &mut PgConnection, user: i64, key: &str, cents: i64) -> Result<i64> {
     let insert = sqlx::query_scalar("INSERT INTO payments (payer, cents) VALUES ($1, $2) RETURNING id");
     Ok(insert.bind(user).bind(cents).fetch_one(tx).await.map_err(failed)?)

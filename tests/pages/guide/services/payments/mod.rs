@@ -61,7 +61,7 @@ async fn checkout(
     charge(id, cents).await
 }
 
-#[distributed_lock(key = "charge:<id>", once = "24h", on_interrupted = "run", fingerprint = cents, wait = "8s")]
+#[distributed_lock(key = "charge:<id>", once = "forever", on_interrupted = "run", fingerprint = cents, wait = "8s")]
 async fn charge(id: i64, cents: u32) -> Result<String> {
     lockruntime::start_effect();
     provider::charge(&format!("payment:{id}"), cents).await // your code, which returns a receipt
