@@ -71,7 +71,7 @@ diesel::table! {
     }
 }
 
-#[distributed_lock(key = "boleto:<id>", once = "24h", wait = "5s", within = tx, manager = locks)]
+#[distributed_lock(key = "boleto:<id>", once = "forever", wait = "5s", within = tx, manager = locks)]
 async fn pay(locks: &LockManager, tx: &mut PgConnection, id: i64) -> Result<i64, Failure> {
     let insert = diesel::insert_into(payments::table).values(payments::boleto.eq(id));
     Ok(insert.returning(payments::receipt).get_result(tx)?)

@@ -50,7 +50,7 @@ mod client {
 
 type Failure = Box<dyn Error + Send + Sync>;
 
-#[distributed_lock(key = "boleto:<id>", once = "24h", fingerprint = cents, wait = "5s", within = tx, manager = locks)]
+#[distributed_lock(key = "boleto:<id>", once = "forever", fingerprint = cents, wait = "5s", within = tx, manager = locks)]
 async fn pay(
     locks: &LockManager,
     tx: &DatabaseTransaction,

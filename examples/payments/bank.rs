@@ -41,8 +41,8 @@ struct Receipt {
     amount: u32,
 }
 
-/// The row and the receipt are one commit. For a day, a repeated request gets that receipt, even after a crash.
-#[distributed_lock(key = "boleto:<id>", once = "24h", fingerprint = "<amount>", transaction = tx, pool = db)]
+/// The row and the receipt are one commit. Every repeated request gets that receipt, even after a crash.
+#[distributed_lock(key = "boleto:<id>", once = "forever", fingerprint = "<amount>", transaction = tx, pool = db)]
 async fn pay(
     State(db): State<PgPool>,
     Path(id): Path<i64>,

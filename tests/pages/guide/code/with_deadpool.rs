@@ -2,7 +2,7 @@ use lockruntime::distributed_lock;
 
 type PayError = Box<dyn std::error::Error + Send + Sync>;
 
-#[distributed_lock(key = "boleto:<id>", once = "24h", transaction = tx, pool = db)]
+#[distributed_lock(key = "boleto:<id>", once = "forever", transaction = tx, pool = db)]
 pub(crate) async fn pay(db: &deadpool_postgres::Pool, id: i64) -> Result<i64, PayError> {
     let insert = tx
         .prepare_cached("INSERT INTO ledger (boleto) VALUES ($1) RETURNING id")

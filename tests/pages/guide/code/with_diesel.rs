@@ -8,7 +8,7 @@ type PayError = Box<dyn std::error::Error + Send + Sync>;
 
 diesel::table! { ledger (id) { id -> BigInt, boleto -> BigInt } }
 
-#[distributed_lock(key = "boleto:<id>", once = "24h", transaction = tx, pool = db)]
+#[distributed_lock(key = "boleto:<id>", once = "forever", transaction = tx, pool = db)]
 pub(crate) async fn pay(db: &Pool<AsyncPgConnection>, id: i64) -> Result<i64, PayError> {
     let insert = diesel::insert_into(ledger::table).values(ledger::boleto.eq(id));
     Ok(insert.returning(ledger::id).get_result(tx).await?)
