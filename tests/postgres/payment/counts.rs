@@ -26,7 +26,7 @@ const REQUESTS: [(Client, [[u32; 4]; 4]); 2] = [
 ];
 /// The gates for a payment with `within`, a tenth above the figures in `results.md`.
 const MOST_BYTES_OF_LOG: f64 = 875.0;
-const MOST_INSTRUCTIONS: f64 = 111_600.0;
+const MOST_INSTRUCTIONS: f64 = 106_500.0;
 
 /// Round trips are counted by proxies in front of both servers, and statements by `pg_stat_statements`.
 pub(crate) async fn print_requests(redis: &RedisServer) -> Outcome<Misses> {
