@@ -29,7 +29,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
     let mut last = 0;
     for _ in 0..5 {
         let token = match pay(42).await {
-            Err(error @ LockError::NoQuorum { .. }) => {
+            Err(error @ LockError::Backend { .. }) => {
                 say(&format!("not paid: {error}"));
                 return Err(error.into());
             }

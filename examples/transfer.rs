@@ -129,14 +129,14 @@ async fn transfer(
     amount: i64,
 ) -> Result<(), TransferError> {
     let keys = accounts.map(|name| key!("account:<name>"));
-    let body = async {
+    let body = async || {
         let lock = lockruntime::current().expect("this function holds both locks");
         let writes = plan(bank, &lock, accounts, amount)?;
         // without the locks, another transfer would read the same balances now
         tokio::time::sleep(Duration::from_millis(2)).await;
         bank.write(&writes)
     };
-    let both = locks.lock_all(keys.iter().map(String::as_str));
+    let both = locks.lock_all(&keys);
     both.wait(Duration::from_secs(10)).run(body).await?
 }
 
@@ -181,7 +181,7 @@ async fn run() -> Result<(), Box<dyn std::error::Error>> {
         LockManager::memory()
     };
     let bank = Bank::default();
-    let opening = locks.lock("account:anna").run(async {
+    let opening = locks.lock("account:anna").run(async || {
         let lock = lockruntime::current().expect("this function runs under a lock");
         bank.write(&[("anna", 100, lock.fencing_token())])
     });

@@ -52,7 +52,7 @@ pub async fn resolve(
         return Err("the key doesn't contain one whole id".into());
     };
     let id = id.parse()?;
-    let ask_the_bank = async {
+    let ask_the_bank = async || {
         let receipt = bank.find_charge(id).await?.ok_or("no charge was found")?;
         // If your payment saves a row, save it here too.
         Ok(Resolution::Done(receipt))

@@ -28,7 +28,7 @@ pub(crate) async fn product(state: &AppState, id: u64) -> Outcome {
     if let Ok(Some(outcome)) = timeout(CACHE_TIMEOUT, state.cached(id)).await {
         return outcome;
     }
-    let join = || state.products.run(id, fill(state.clone(), id));
+    let join = || state.products.run(id, || fill(state.clone(), id));
     // In a shutdown, actix-web can stop the worker that runs the load, so try a second time.
     let shared = match join().await {
         Err(_) => join().await,
@@ -38,8 +38,7 @@ pub(crate) async fn product(state: &AppState, id: u64) -> Outcome {
 }
 
 async fn fill(state: AppState, id: u64) -> Outcome {
-    let key = lockruntime::key!("cache:product:<id>");
-    let lock = state.locks.lock(&key).template("cache:product:<id>");
+    let lock = state.locks.lock(lockruntime::key!("cache:product:<id>"));
     let lock = lock.lease(Duration::from_secs(5));
     // The lock only saves work, so go on after any error. Trying first notices an outage sooner.
     let _guard = match lock.clone().try_acquire().await {
@@ -96,7 +95,7 @@ pub(crate) async fn product_or_stale(state: &AppState, id: u64) -> Outcome {
     // Nobody waits for a refresh, so without a limit, one crawler could start thousands.
     if state.stale_products.running() < 32 {
         let owned = state.clone();
-        let refresh = async move { product(&owned, id).await };
+        let refresh = async move || product(&owned, id).await;
         drop(state.stale_products.run(id, refresh));
     }
     stale

@@ -7,9 +7,9 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, SystemTime};
 
 use lockruntime::backend::{
-    AcquireReply, AcquireRequest, Backend, BackendError, BoxFuture, Capabilities, HeartbeatReply,
-    HeartbeatRequest, Notifier, ReleaseRequest, Released, RenewRequest, Renewed, Replies, Snapshot,
-    WithdrawRequest, Withdrawn,
+    AcquireReply, AcquireRequest, Backend, BackendError, BackendErrorKind, BoxFuture, Capabilities,
+    Entry, HeartbeatReply, HeartbeatRequest, Notifier, ReleaseRequest, Released, RenewRequest,
+    Renewed, Replaced, Replacement, Replies, Snapshot, WithdrawRequest, Withdrawn,
 };
 use tokio::time::Instant;
 
@@ -115,10 +115,26 @@ impl Backend for Table {
         Box::pin(ready(Ok(withdrawn)))
     }
 
+    fn read_result(&self, _: &str) -> BoxFuture<Result<Option<Entry>, BackendError>> {
+        Box::pin(ready(Err(has_no_results())))
+    }
+
+    fn replace_result(&self, _: &str, _: Replacement) -> BoxFuture<Result<Replaced, BackendError>> {
+        Box::pin(ready(Err(has_no_results())))
+    }
+
     fn snapshot(&self, record: &str) -> BoxFuture<Result<Snapshot, BackendError>> {
         let snapshot = self.execute(record, |row, now| row.snapshot(now));
         Box::pin(ready(Ok(snapshot)))
     }
+}
+
+/// An empty reply would tell the caller that its key was never paid.
+fn has_no_results() -> BackendError {
+    BackendError::new(
+        BackendErrorKind::Unsupported,
+        "this table stores no results",
+    )
 }
 
 /// A manager's channel, until the manager ends.

@@ -2,7 +2,7 @@
 //! outcome is unknown.
 
 // Begin orders.md
-use lockruntime::{Resolution, Resolved, distributed_lock, key, start_effect};
+use lockruntime::{Resolution, Resolved, ResultLookup, distributed_lock, key, start_effect};
 
 use super::shop::{Error, Shop};
 use crate::bank::{Charge, Receipt};
@@ -22,10 +22,12 @@ pub async fn pay(shop: &Shop, user: u64, id: u64) -> Result<Receipt, Error> {
 
 #[distributed_lock(key = "order:<id>", on_mark = "refuse", guard = lock, wait = "8s")]
 pub async fn cancel(shop: &Shop, user: u64, id: u64) -> Result<(), Error> {
-    match shop.locks.stored_result(&key!("order:<id>")).await? {
-        Some(_) => Err("the order is paid".into()), // Its row may not say so after a `resolve`.
-        None => shop.free_seat(user, id, lock.fencing_token()).await,
+    let payment = shop.locks.result::<Receipt>(key!("order:<id>")).await?;
+    // A paid order's row may not say so after a `resolve`.
+    if let ResultLookup::Found(_) = payment {
+        return Err("the order is paid".into());
     }
+    shop.free_seat(user, id, lock.fencing_token()).await
 }
 
 #[distributed_lock(key = "order:<id>", on_mark = "refuse", mode = "skip")]
@@ -58,7 +60,7 @@ pub async fn confirm(shop: &Shop, id: u64) -> Result<(), Error> {
         .ok_or("no charge was found")?;
     // The row comes first, because no list shows this order once its mark is gone.
     shop.set_paid(id).await?;
-    let done = async { Ok::<_, Error>(Resolution::Done(receipt)) };
+    let done = async || Ok::<_, Error>(Resolution::Done(receipt));
     let resolved = shop.locks.resolve(key!("order:<id>"), done).await??;
     if matches!(resolved, Resolved::Done | Resolved::NotMarked) {
         return Ok(());

@@ -34,6 +34,9 @@ pub(crate) fn expand(input: TokenStream) -> TokenStream {
         }
         Ok((runtime, literal, allowed, Computed::parse(input)?))
     };
+    // This keeps a wrong template from causing a second error, about the key's type.
+    let runtime = input.clone().into_iter().next();
+    let fallback = quote_spanned!(Span::mixed_site()=> #runtime::raw(""));
     let mut errors = Vec::new();
     match parse.parse2(input) {
         Ok((runtime, literal, allowed, computed)) => {
@@ -55,7 +58,7 @@ pub(crate) fn expand(input: TokenStream) -> TokenStream {
         Err(error) => errors.push(error),
     }
     let errors = errors.iter().map(Error::to_compile_error);
-    quote_spanned!(Span::mixed_site()=> { #(#errors;)* ::std::string::String::new() })
+    quote_spanned!(Span::mixed_site()=> { #(#errors;)* #fallback })
 }
 
 fn filled(runtime: &TokenTree, key: &Key, computed: &Computed) -> TokenStream {
@@ -68,9 +71,10 @@ fn filled(runtime: &TokenTree, key: &Key, computed: &Computed) -> TokenStream {
         }
     });
     let bindings = computed.bindings();
+    let template = &key.literal;
     quote_spanned! {mixed=> {
         #bindings
-        let mut __lockruntime_key = #runtime::__private::KeyText::default();
+        let mut __lockruntime_key = #runtime::__private::KeyText::new(#template);
         #(#parts)*
         __lockruntime_key.finish()
     }}

@@ -60,7 +60,9 @@ async fn pay(locks: &LockManager, id: u64, size: usize) -> Result<String, LockEr
 impl Payer {
     fn new(url: &str, is_direct: bool) -> Self {
         let locks = named_builder(url).direct(is_direct);
-        let locks = locks.assume_appendfsync_always().build();
+        let locks = locks
+            .durability(lockruntime::Durability::AppendfsyncAlways)
+            .build();
         let locks = locks.expect("the test server's URL is valid");
         let user = |_: &Parts| Some("ana".to_owned());
         let keys = IdempotencyKeys::per_user(locks.clone(), Duration::from_secs(60), user);

@@ -33,21 +33,46 @@ impl fmt::Display for Mode {
 
 /// What a call with `once` does if an earlier attempt was interrupted: its function started but
 /// didn't finish, or failed after [`start_effect`](crate::start_effect).
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
+///
+/// | You set up | To run again | To refuse |
+/// |---|---|---|
+/// | [A request](crate::OnceRequest::on_interrupted) | `Run` | `RefuseAfter(`[`EffectStart`]`)` |
+/// | The layer `web::IdempotencyKeys` | `Run` | [`Refuse`](Self::Refuse) |
+///
+/// A request must say where its effect starts, because nothing can check that its closure calls
+/// `start_effect`. That is what `Start` is for, which the compiler infers.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[non_exhaustive]
-pub enum OnInterrupted {
+pub enum OnInterrupted<Start = ()> {
     /// Run the function. It can call
     /// [`HeldLock::was_interrupted`](crate::HeldLock::was_interrupted), and check what the earlier
     /// attempt did. If it finds nothing, that work may still be on its way, so don't charge again.
-    #[default]
     Run,
     /// Return [`LockError::Interrupted`](crate::LockError::Interrupted). Use this for work that
-    /// must not be repeated while its outcome is unknown.
-    ///
-    /// **Call [`start_effect`](crate::start_effect) before that work.** Otherwise an `Err`
-    /// leaves no mark, and its retry runs again. A mark lasts for the TTL of `once`, if the backend
-    /// keeps its data.
-    Refuse,
+    /// must not be repeated while its outcome is unknown. The refusal lasts for the TTL of `once`,
+    /// if the backend keeps its data.
+    RefuseAfter(Start),
+}
+
+impl OnInterrupted {
+    /// Refuses the retry of an interrupted request, in the layer `web::IdempotencyKeys`. The layer
+    /// needs no [`EffectStart`], because it judges a handler by its response.
+    #[expect(non_upper_case_globals, reason = "it is used like a variant")]
+    pub const Refuse: Self = Self::RefuseAfter(());
+}
+
+/// From where on a function may have done work that must never repeat, so that an `Err` leaves a
+/// mark. A crash or a cancellation leaves one wherever it happens.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[non_exhaustive]
+pub enum EffectStart {
+    /// With the function, so **every `Err` leaves a mark**, even one from a check of its input, or a
+    /// clear decline. This is safe for any function.
+    WithFunction,
+    /// Where the function calls [`start_effect`](crate::start_effect). An `Err` before that call,
+    /// or after [`did_not_happen`](crate::StartedEffect::did_not_happen), permits a retry. **If the
+    /// function charges without that call, a retry after a timeout charges again.**
+    AtStartEffect,
 }
 
 /// What a call without `once` does while its key has the

@@ -35,7 +35,7 @@ impl Redact {
     /// Shows the whole key. This is the default.
     pub const NOTHING: Self = Self::of(Show::All);
     /// Shows the template instead of the key: `boleto:<id>`. For a lock without a
-    /// [template](crate::LockRequest::template), shows nothing.
+    /// [template](crate::Key::template), shows nothing.
     pub const VALUES: Self = Self::of(Show::Template);
     /// Shows the template and twelve digits of the key's SHA-256, so that you can find all log lines about one key. The hash doesn't
     /// protect short values: an attacker can hash all possible values and compare the results.

@@ -5,6 +5,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use lockruntime::LockManager;
+use tests::lookups::Lookups;
 use tests::{RedisServer, timing};
 
 const DAY: Duration = Duration::from_secs(24 * 60 * 60);
@@ -48,10 +49,10 @@ fn manager(url: &str, app: &str) -> LockManager {
 
 async fn pay(locks: &LockManager, key: &str) -> u64 {
     let paid = locks
-        .lock(key)
+        .lock(lockruntime::raw(key))
         .once(DAY)
         .on_interrupted(lockruntime::OnInterrupted::Run)
-        .run(async { Ok::<_, ()>(1) })
+        .run(async || Ok::<_, ()>(1))
         .await;
     paid.unwrap().unwrap().value
 }
@@ -151,7 +152,7 @@ async fn a_command_for_one_key_says_that_it_takes_no_pattern() {
         let (code, list) = shell(rest.lines().next().unwrap(), Some(&url));
         assert!(code == 0 && list.contains(listed), "{printed}{list}");
     }
-    assert!(locks.stored_result("order:1").await.unwrap().is_some());
+    assert!(locks.result_ttl("order:1").await.unwrap().is_some());
 }
 
 #[tokio::test]
@@ -163,7 +164,7 @@ async fn json_has_no_character_that_deceives_a_terminal() {
         "c\u{9b}d",
     );
     let _guard = manager(&url, "app")
-        .lock(key)
+        .lock(lockruntime::raw(key))
         .name_of(name)
         .acquire()
         .await
@@ -191,7 +192,7 @@ async fn an_empty_list_advises_the_command_that_finds_a_mark() {
     let stopped = request
         .once(DAY)
         .on_interrupted(lockruntime::OnInterrupted::Run)
-        .run(std::future::pending::<Result<(), ()>>());
+        .run(std::future::pending::<Result<(), ()>>);
     stopped.await.unwrap_err();
     locks.shutdown(timing::timeout()).await;
 
@@ -221,7 +222,7 @@ async fn a_mark_is_shown_with_the_commands_that_resolve_it() {
     );
     let (code, printed) = shell(advised(&shown), Some(&url));
     assert!(code == 0 && printed.contains("as not done"), "{printed}");
-    assert_eq!(locks.interrupted("-it's").await.unwrap(), None);
+    assert_eq!(locks.mark_ttl("-it's").await.unwrap(), None);
 }
 
 #[tokio::test]
@@ -235,5 +236,5 @@ async fn each_listed_mark_has_the_command_that_clears_it_and_no_later_one() {
     assert_eq!(shell(command, Some(&url)).0, 0, "{listed}");
     crate::interrupt_with_ttl(&locks, "-it's", DAY * 2).await;
     assert_eq!(shell(command, Some(&url)).0, 3);
-    assert!(locks.interrupted("-it's").await.unwrap().is_some());
+    assert!(locks.mark_ttl("-it's").await.unwrap().is_some());
 }

@@ -6,6 +6,7 @@ use lockruntime::cli::{NOT_HELD, SUCCESS, USAGE_ERROR};
 use lockruntime::{LockError, LockManager, distributed_lock};
 use serde_json::{Value, json};
 use tests::lockctl::{Output, lockctl};
+use tests::lookups::Lookups;
 use tests::server::{Raw, Settings, documented_rights};
 use tests::topology::{Cluster, Sentinel, Topology};
 use tests::{RedisServer, timing, wire};
@@ -43,10 +44,10 @@ async fn pay_unless_marked(id: &str) -> Result<u64, LockError> {
 /// Returns the stored value, or else stores this one.
 pub(crate) async fn store(locks: &LockManager, key: &str, value: u64) -> u64 {
     let call = locks
-        .lock(key)
+        .lock(lockruntime::raw(key))
         .once(DAY)
         .on_interrupted(lockruntime::OnInterrupted::Run)
-        .run(async { Ok::<_, ()>(value) });
+        .run(async || Ok::<_, ()>(value));
     call.await.unwrap().unwrap().value
 }
 
@@ -138,19 +139,16 @@ async fn a_copy_keeps_values_functions_fingerprints_marks_and_ttls() {
         assert!(matches!(other_amount, Err(LockError::OtherRequest { .. })));
         let other_function = target.scope(refund("1")).await;
         assert!(matches!(other_function, Err(LockError::NoResult { .. })));
+        assert!(is_about(target.result_ttl("boleto:1").await.unwrap(), HOUR));
         assert!(is_about(
-            target.stored_result("boleto:1").await.unwrap(),
-            HOUR
-        ));
-        assert!(is_about(
-            target.stored_result("job:report").await.unwrap(),
+            target.result_ttl("job:report").await.unwrap(),
             DAY
         ));
         assert!(is_about(
-            target.interrupted("boleto:2").await.unwrap(),
+            target.mark_ttl("boleto:2").await.unwrap(),
             2 * HOUR
         ));
-        assert_eq!(target.interrupted("boleto:1").await.unwrap(), None);
+        assert_eq!(target.mark_ttl("boleto:1").await.unwrap(), None);
         let retry = target.scope(pay_unless_marked("2")).await;
         assert!(
             matches!(retry, Err(LockError::Interrupted { .. })),
@@ -224,11 +222,8 @@ async fn a_result_stays_a_mark_gives_way_and_conflicts_are_listed() {
         let marks = target.list_interrupted("*").await.unwrap().keys;
         let keys: Vec<_> = marks.iter().map(|mark| &mark.key).collect();
         assert_eq!(keys, ["earlier", "later", "new-mark"]);
-        assert!(is_about(target.interrupted("later").await.unwrap(), DAY));
-        assert!(is_about(
-            target.interrupted("earlier").await.unwrap(),
-            2 * DAY
-        ));
+        assert!(is_about(target.mark_ttl("later").await.unwrap(), DAY));
+        assert!(is_about(target.mark_ttl("earlier").await.unwrap(), 2 * DAY));
     })
     .await;
 }
@@ -319,11 +314,11 @@ async fn a_locked_key_and_a_running_attempt_give_3_until_a_repeat_has_them() {
             .lock("running")
             .once(DAY)
             .on_interrupted(lockruntime::OnInterrupted::Run)
-            .run(async {
+            .run(async || {
                 let output = copy(url, &bare(&server), &["--json", "--write"]);
                 assert_eq!(output.code, NOT_HELD, "{url}: {output:?}");
                 assert_eq!(listed(&output), ["running running"]);
-                assert!(is_about(target.interrupted("running").await.unwrap(), DAY));
+                assert!(is_about(target.mark_ttl("running").await.unwrap(), DAY));
                 Ok::<_, ()>(3)
             });
         attempt.await.unwrap().unwrap();
@@ -417,7 +412,12 @@ async fn an_empty_source_gives_3_and_names_the_likely_causes() {
     let elsewhere =
         LockManager::from_url(&format!("{}?app=other&env=prod", bare(&source))).unwrap();
     store(&elsewhere, "boleto:1", 7).await;
-    source.manager().lock("plain").run(async {}).await.unwrap();
+    source
+        .manager()
+        .lock("plain")
+        .run(async || {})
+        .await
+        .unwrap();
     for options in [&[][..], &["--write"]] {
         let output = copy(&target.url(), &bare(&source), options);
         assert_eq!(output.code, NOT_HELD, "{output:?}");
@@ -598,7 +598,7 @@ async fn a_copied_mark_keeps_its_request_its_start_and_forever() {
                 .once(Duration::MAX)
                 .fingerprint(amount);
             let once = once.on_interrupted(lockruntime::OnInterrupted::Run);
-            let charge = async {
+            let charge = async || {
                 lockruntime::start_effect();
                 Err::<u64, _>("no answer")
             };
@@ -622,9 +622,12 @@ async fn a_copied_mark_keeps_its_request_its_start_and_forever() {
 
 /// Leaves a mark for this amount, unless another one refuses it.
 async fn time_out(locks: &LockManager, key: &str, amount: &str) -> Result<(), LockError> {
-    let once = locks.lock(key).once(HOUR).fingerprint(amount);
+    let once = locks
+        .lock(lockruntime::raw(key))
+        .once(HOUR)
+        .fingerprint(amount);
     let once = once.on_interrupted(lockruntime::OnInterrupted::Run);
-    let charge = async {
+    let charge = async || {
         lockruntime::start_effect();
         Err::<u64, _>("no answer")
     };

@@ -32,10 +32,10 @@ fn fill_boletos(server: &RedisServer, count: usize, size: usize) {
 
 async fn replay(locks: &LockManager, key: &str) -> Result<String, LockError> {
     let call = locks
-        .lock(key)
+        .lock(lockruntime::raw(key))
         .once(DAY)
         .on_interrupted(lockruntime::OnInterrupted::Run);
-    let done = call.run(async { Ok::<_, ()>(String::new()) }).await?;
+    let done = call.run(async || Ok::<_, ()>(String::new())).await?;
     Ok(done.unwrap().value)
 }
 
@@ -95,7 +95,10 @@ async fn a_value_that_the_target_refuses_is_listed_and_gives_1() {
     // This is what the message advises.
     assert!(output.complaints.contains("lockctl forget"));
     (target.raw()).run::<()>(&["CONFIG", "SET", "proto-max-bulk-len", "8mb"]);
-    assert!(locks.forget_result("response:1").await.unwrap());
+    assert_eq!(
+        locks.forget_result("response:1").await.unwrap(),
+        lockruntime::Forgotten::Deleted
+    );
     assert_eq!(
         copy(&target.url(), &bare(&source), &["--write"]).code,
         SUCCESS

@@ -9,6 +9,7 @@ use lockruntime::testing::TestLocks;
 use lockruntime::{Resolution, Resolved};
 use tests::fault::Proxy;
 use tests::lockctl::lockctl;
+use tests::lookups::Lookups;
 use tests::{RedisServer, wire};
 
 use crate::{DAY, interrupt, interrupt_with_ttl, on_each_backend};
@@ -43,7 +44,7 @@ async fn an_answer_with_expires_only_resolves_the_mark_that_was_listed() {
             }
         }
         assert_eq!(resolve("--not-done", &newer).code, SUCCESS, "{url}");
-        assert_eq!(locks.interrupted("k").await.unwrap(), None);
+        assert_eq!(locks.mark_ttl("k").await.unwrap(), None);
     })
     .await;
 }
@@ -65,7 +66,7 @@ async fn no_command_clears_a_mark_without_its_expiry() {
                 assert_eq!(output.code, code, "{output:?}");
                 assert!(output.complaints.contains(advice), "{output:?}");
                 assert!(output.complaints.ends_with(" show k\n"), "{output:?}");
-                assert!(locks.interrupted("k").await.unwrap().is_some(), "{url}");
+                assert!(locks.mark_ttl("k").await.unwrap().is_some(), "{url}");
             }
         }
     })
@@ -129,13 +130,13 @@ async fn an_old_entry_resolves_its_own_mark_but_no_newer_one_of_the_same_age() {
         interrupt(locks, "k").await;
         let entry = locks.list_interrupted("*").await.unwrap().keys.remove(0);
         tokio::time::sleep(SECOND * 600).await;
-        let first = locks.resolve(&entry, not_done()).await.unwrap();
+        let first = locks.resolve(&entry, || not_done()).await.unwrap();
         assert_eq!(first, Ok(Resolved::NotDone));
 
         interrupt_with_ttl(locks, "k", newer_ttl).await;
         tokio::time::sleep(SECOND * 600).await;
-        let repeated = locks.resolve(&entry, not_done()).await.unwrap();
+        let repeated = locks.resolve(&entry, || not_done()).await.unwrap();
         assert_eq!(repeated, Ok(Resolved::Busy));
-        assert!(locks.interrupted("k").await.unwrap().is_some());
+        assert!(locks.mark_ttl("k").await.unwrap().is_some());
     }
 }

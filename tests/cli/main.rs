@@ -38,17 +38,29 @@ use tokio::task::JoinHandle;
 
 /// Starts a caller that waits for `key`, and returns when it is in the queue.
 async fn waiter(locks: &LockManager, key: &'static str) -> JoinHandle<LockGuard> {
-    let before = locks.snapshot(key).await.unwrap().waiting.len();
+    let before = locks
+        .snapshot(lockruntime::raw(key))
+        .await
+        .unwrap()
+        .waiting
+        .len();
     let waiting = locks.clone();
     let task = tokio::spawn(async move {
         waiting
-            .lock(key)
+            .lock(lockruntime::raw(key))
             .name_of("tests::wait")
             .acquire()
             .await
             .unwrap()
     });
-    while locks.snapshot(key).await.unwrap().waiting.len() == before {
+    while locks
+        .snapshot(lockruntime::raw(key))
+        .await
+        .unwrap()
+        .waiting
+        .len()
+        == before
+    {
         timing::pass(timing::millis(2)).await;
     }
     task
@@ -62,20 +74,24 @@ async fn interrupt(locks: &LockManager, key: &str) {
 }
 
 async fn interrupt_with_ttl(locks: &LockManager, key: &str, ttl: Duration) {
+    interrupt_key(locks, lockruntime::raw(key), ttl).await;
+}
+
+async fn interrupt_key(locks: &LockManager, key: lockruntime::Key, ttl: Duration) {
     let (started, has_started) = tokio::sync::oneshot::channel();
     let attempt = locks
-        .lock(key)
+        .lock(&key)
         .once(ttl)
         .on_interrupted(lockruntime::OnInterrupted::Run)
-        .run(async {
+        .run(async || {
             started.send(()).unwrap();
             std::future::pending::<Result<u64, ()>>().await
         });
     tokio::select! {
-        _ = attempt => panic!("{key} didn't run"),
+        _ = attempt => panic!("{key:?} didn't run"),
         _ = has_started => {}
     }
-    locks.lock(key).run(async {}).await.unwrap();
+    locks.lock(&key).run(async || {}).await.unwrap();
 }
 
 /// How a command that `lockctl` advises begins.

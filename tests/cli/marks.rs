@@ -9,7 +9,7 @@ use tests::{RedisServer, timing};
 
 use crate::advice::shell;
 use crate::recording::record;
-use crate::{interrupt, interrupt_with_ttl, on_each_backend};
+use crate::{interrupt_key, interrupt_with_ttl, on_each_backend};
 
 fn list_first(url: &str) -> Value {
     let list = lockctl(url, &["ls", "--interrupted", "--json"]).json();
@@ -21,7 +21,7 @@ async fn every_command_gives_the_start_and_the_decoded_values() {
     on_each_backend(async |url, locks| {
         let id = "urn:bank:55";
         let before = SystemTime::now() - Duration::from_secs(1);
-        interrupt(locks, &lockruntime::key!("payout:<id>")).await;
+        interrupt_key(locks, lockruntime::key!("payout:<id>"), crate::DAY).await;
         let key = "payout:urn%3Abank%3A55";
         let listed = list_first(url);
         let started = listed["startedAt"].as_str().unwrap();
@@ -112,7 +112,12 @@ async fn the_report_of_copy_has_the_start_and_the_values_of_a_mark() {
     let source = RedisServer::start();
     let target = RedisServer::start();
     let id = "urn:bank:55";
-    interrupt(&source.manager(), &lockruntime::key!("payout:<id>")).await;
+    interrupt_key(
+        &source.manager(),
+        lockruntime::key!("payout:<id>"),
+        crate::DAY,
+    )
+    .await;
     record(
         &target.url(),
         "payout:<id>",

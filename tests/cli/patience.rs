@@ -9,6 +9,7 @@ use lockruntime::LockManager;
 use lockruntime::cli::{NO_REPLY, NOT_HELD, SUCCESS};
 use tests::fault::{Fault, Link, Proxy};
 use tests::lockctl::{Output, lockctl};
+use tests::lookups::Lookups;
 use tests::masters::{Masters, redlock};
 use tests::postgres::{self, PostgresServer};
 use tests::server::{ClientCertificate, Port, Settings, lock_url};
@@ -58,25 +59,28 @@ async fn check(command: &str, url: &str, locks: &LockManager) {
     let key = &format!("patient:{}", KEYS.fetch_add(1, Ordering::Relaxed));
     let store = async |value: u64| {
         let call = locks
-            .lock(key)
+            .lock(lockruntime::raw(key))
             .once(DAY)
             .on_interrupted(lockruntime::OnInterrupted::Run)
-            .run(async { Ok::<_, ()>(value) });
+            .run(async || Ok::<_, ()>(value));
         call.await.unwrap().unwrap().value
     };
     match command {
         "ls" | "watch" | "show" => {
-            let guard = locks.lock(key).acquire().await.unwrap();
+            let guard = locks.lock(lockruntime::raw(key)).acquire().await.unwrap();
             let times = if command == "watch" { " --times 1" } else { "" };
             let output = run(url, format!("{command} {key}{times}"), SUCCESS).await;
             let owner = guard.owner_token().to_string();
             assert!(output.out.contains(&owner), "{output:?}");
         }
         "release" => {
-            let guard = locks.lock(key).acquire().await.unwrap();
+            let guard = locks.lock(lockruntime::raw(key)).acquire().await.unwrap();
             let owner = guard.owner_token();
             run(url, format!("release {key} --owner {owner}"), SUCCESS).await;
-            assert_eq!(locks.snapshot(key).await.unwrap().held, None);
+            assert_eq!(
+                locks.snapshot(lockruntime::raw(key)).await.unwrap().held,
+                None
+            );
         }
         "doctor" => {
             let out = run(url, "doctor --json".to_owned(), SUCCESS).await.out;
@@ -92,7 +96,7 @@ async fn check(command: &str, url: &str, locks: &LockManager) {
         }
         "resolve" => {
             interrupt(locks, key).await;
-            let ttl = locks.interrupted(key).await.unwrap().unwrap();
+            let ttl = locks.mark_ttl(key).await.unwrap().unwrap();
             // `ls` prints whole seconds, so its time is often this early.
             let listed = SystemTime::now() + ttl - Duration::from_millis(700);
             let time = humantime::format_rfc3339_millis(listed);
@@ -102,7 +106,7 @@ async fn check(command: &str, url: &str, locks: &LockManager) {
         }
         "busy" => {
             interrupt(locks, key).await;
-            let _guard = locks.lock(key).acquire().await.unwrap();
+            let _guard = locks.lock(lockruntime::raw(key)).acquire().await.unwrap();
             let line = format!("resolve {key} --not-done --expires 2027-01-07T14:03:09Z --json");
             let output = run(url, line, NOT_HELD).await;
             assert_eq!(output.json().get("outcome").unwrap(), "busy");

@@ -14,6 +14,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use tests::fault::{Close, Proxy};
 use tests::lockctl::lockctl;
+use tests::lookups::Lookups;
 use tests::server::documented_rights;
 use tests::{RedisServer, timing, wire};
 
@@ -70,8 +71,11 @@ fn found<T: std::fmt::Debug>(lookup: Result<ResultLookup<T>, LockError>) -> Foun
 }
 
 async fn store_value<T: lockruntime::Storable>(locks: &LockManager, key: &str, value: T) {
-    let once = locks.lock(key).once(DAY).on_interrupted(OnInterrupted::Run);
-    let done = once.run(async { Ok::<_, ()>(value) }).await;
+    let once = locks
+        .lock(lockruntime::raw(key))
+        .once(DAY)
+        .on_interrupted(OnInterrupted::Run);
+    let done = once.run(async || Ok::<_, ()>(value)).await;
     assert!(!done.unwrap().unwrap().replayed);
 }
 
@@ -107,8 +111,10 @@ async fn a_result_is_read_with_its_function_and_expiry_also_while_its_key_is_loc
 async fn a_mark_a_running_attempt_and_a_missing_value_are_not_taken_for_nothing() {
     on_each_kind(async |locks| {
         let describe = async |key: &str| {
-            let read = locks.result::<f64>(key).await.unwrap();
-            let updated = locks.update_result(key, |_: &mut f64| panic!("{key} has no value"));
+            let read = locks.result::<f64>(lockruntime::raw(key)).await.unwrap();
+            let updated = locks.update_result(lockruntime::raw(key), |_: &mut f64| {
+                panic!("{key} has no value")
+            });
             let updated = updated.await.unwrap();
             assert_eq!(
                 std::mem::discriminant(&read),
@@ -122,17 +128,20 @@ async fn a_mark_a_running_attempt_and_a_missing_value_are_not_taken_for_nothing(
         interrupt(locks, "marked").await;
         assert!(matches!(
             describe("marked").await,
-            ResultLookup::Interrupted
+            ResultLookup::Interrupted { .. }
         ));
 
         let during_attempt = async |key| {
-            let once = locks.lock(key).once(DAY).on_interrupted(OnInterrupted::Run);
-            let attempt = once.run(async { Err::<(), _>(describe(key).await) });
+            let once = locks
+                .lock(lockruntime::raw(key))
+                .once(DAY)
+                .on_interrupted(OnInterrupted::Run);
+            let attempt = once.run(async || Err::<(), _>(describe(key).await));
             attempt.await.unwrap().unwrap_err()
         };
         assert!(matches!(during_attempt("new").await, ResultLookup::Running));
         let retried = during_attempt("marked").await;
-        assert!(matches!(retried, ResultLookup::Interrupted));
+        assert!(matches!(retried, ResultLookup::Interrupted { .. }));
     })
     .await;
 }
@@ -147,7 +156,7 @@ async fn a_stored_fingerprint_is_compared_with_each_form_that_a_call_can_have() 
     locks.scope(pay_out(3, "urn:a%", "")).await.unwrap();
     let once = locks.lock("text").once(DAY).fingerprint("a:{b}");
     let once = once.on_interrupted(OnInterrupted::Run);
-    once.run(async { Ok::<_, ()>(1) }).await.unwrap().unwrap();
+    once.run(async || Ok::<_, ()>(1)).await.unwrap().unwrap();
     store(&locks, "bare", 1).await;
 
     let value = |cents: u64| RequestFingerprint::of(&("anna", cents));
@@ -172,7 +181,7 @@ async fn a_stored_fingerprint_is_compared_with_each_form_that_a_call_can_have() 
     .into_iter()
     .enumerate()
     {
-        let result = found(locks.result::<Value>(key).await);
+        let result = found(locks.result::<Value>(lockruntime::raw(key)).await);
         assert_eq!(
             result.compare_fingerprint(&given).unwrap(),
             expected,
@@ -218,7 +227,7 @@ async fn a_key_from_a_list_or_an_error_is_not_escaped_again_and_no_text_is_guess
 async fn an_update_keeps_the_header_and_the_ttl_and_lets_no_retry_run() {
     in_memory_and_on_each_backend(async |locks| {
         let mut receipt = locks.scope(pay("1", 100, None)).await.unwrap();
-        let before = locks.stored_result("invoice:1").await.unwrap().unwrap();
+        let before = locks.result_ttl("invoice:1").await.unwrap().unwrap();
         let is_done = AtomicBool::new(false);
         let retries = async {
             while !is_done.load(SeqCst) {
@@ -334,7 +343,7 @@ async fn an_update_does_not_bring_back_a_result_that_expires_meanwhile() {
     on_each_kind(async |locks| {
         let ttl = Duration::from_millis(300);
         let once = locks.lock("k").once(ttl).on_interrupted(OnInterrupted::Run);
-        once.run(async { Ok::<_, ()>(1) }).await.unwrap().unwrap();
+        once.run(async || Ok::<_, ()>(1)).await.unwrap().unwrap();
         let outlast = |_: &mut u64| std::thread::sleep(ttl + Duration::from_millis(50));
         let updated = locks.update_result("k", outlast).await.unwrap();
         assert!(matches!(updated, ResultLookup::Missing), "{updated:?}");
@@ -406,7 +415,9 @@ async fn an_update_is_refused_if_it_would_lose_data_or_could_not_be_replayed() {
 
     let layer = format!("idempotency:{0}:{0}", "a".repeat(32));
     store(locks, &layer, 1).await;
-    let error = locks.update_result(&layer, |_: &mut u64| {}).await;
+    let error = locks
+        .update_result(lockruntime::raw(&layer), |_: &mut u64| {})
+        .await;
     assert!(matches!(error, Err(LockError::InvalidKey { .. })));
 }
 
@@ -449,7 +460,9 @@ async fn a_services_permissions_are_enough_and_odd_data_is_not_taken_for_nothing
     raw.run::<()>(&["SET", &result_key("text"), "42"]);
     raw.run::<()>(&["LPUSH", &result_key("list"), "42"]);
     for key in ["text", "list"] {
-        let error = locks.update_result(key, |_: &mut Value| {}).await;
+        let error = locks
+            .update_result(lockruntime::raw(key), |_: &mut Value| {})
+            .await;
         let Err(LockError::Backend { source, .. }) = error else {
             panic!("{key}: {error:?}");
         };
@@ -462,5 +475,8 @@ async fn a_backend_that_cannot_read_results_says_so() {
     let locks = LockManager::without_storage("shop", "test").unwrap();
     let error = locks.result::<u64>("k").await.unwrap_err();
     let text = format!("{error:#}");
-    assert!(!error.is_retryable() && text.contains("`_in`"), "{text}");
+    assert!(
+        !error.is_safe_to_retry() && text.contains("`_in`"),
+        "{text}"
+    );
 }

@@ -12,6 +12,7 @@ use lockruntime::{
 use serde_json::json;
 use tests::RedisServer;
 use tests::lockctl::{Output, lockctl};
+use tests::lookups::Lookups;
 use tests::server::{Folder, Settings};
 
 use crate::copying::{count_writes, counts, is_about, listed, store};
@@ -60,11 +61,8 @@ async fn retries_without_a_fingerprint_get_the_recorded_value_and_a_stored_resul
         for (id, receipt) in [(1, 707_070_702), (2, 707_070_703), (3, 5)] {
             assert_eq!(store(locks, &format!("boleto:{id}"), 0).await, receipt);
         }
-        assert!(is_about(
-            locks.stored_result("boleto:1").await.unwrap(),
-            DAY
-        ));
-        assert_eq!(locks.interrupted("boleto:2").await.unwrap(), None);
+        assert!(is_about(locks.result_ttl("boleto:1").await.unwrap(), DAY));
+        assert_eq!(locks.mark_ttl("boleto:2").await.unwrap(), None);
         let repeat = record(url, "boleto:<id>", file, &["--value", "receipt"]);
         assert!(repeat.out.ends_with("\nnothing to write\n"), "{repeat:?}");
     })
@@ -84,7 +82,7 @@ async fn assert_request_is_unknown(url: &str, locks: &LockManager, id: u64) {
     );
     assert_eq!(store(locks, &key, 0).await, 7);
 
-    let Ok(ResultLookup::Found(found)) = locks.result::<u64>(&key).await else {
+    let Ok(ResultLookup::Found(found)) = locks.result::<u64>(lockruntime::raw(&key)).await else {
         panic!("{key} has no result");
     };
     let compared = found.compare_fingerprint(&RequestFingerprint::text("unknown"));
@@ -125,7 +123,7 @@ async fn no_call_with_a_fingerprint_gets_an_operators_value_for_an_unknown_reque
                 "{output:?}"
             );
         }
-        let answer = async { Ok::<_, ()>(lockruntime::Resolution::Done(7)) };
+        let answer = async || Ok::<_, ()>(lockruntime::Resolution::Done(7));
         _ = locks.resolve("boleto:5", answer).await.unwrap().unwrap();
         for id in 1..=5 {
             assert_request_is_unknown(url, locks, id).await;
@@ -202,11 +200,8 @@ async fn recorded_marks_refuse_retries_until_they_are_resolved() {
         assert_eq!(counts(&output), expected);
         let repeat = record(url, "boleto:<id>", "id\n1\n2\n3\n", &options);
         assert_eq!(counts(&repeat), json!({ "hadMark": 2, "hadResult": 1 }));
-        assert!(is_about(locks.interrupted("boleto:1").await.unwrap(), DAY));
-        assert!(is_about(
-            locks.interrupted("boleto:2").await.unwrap(),
-            DAY / 2
-        ));
+        assert!(is_about(locks.mark_ttl("boleto:1").await.unwrap(), DAY));
+        assert!(is_about(locks.mark_ttl("boleto:2").await.unwrap(), DAY / 2));
 
         let retry = locks.scope(pay(1, 990)).await;
         assert!(

@@ -3,6 +3,7 @@
 use lockruntime::LockError;
 use lockruntime::cli::{NOT_HELD, SUCCESS, USAGE_ERROR};
 use tests::lockctl::lockctl;
+use tests::lookups::Lookups;
 use tests::masters::Masters;
 use tests::{RedisServer, tidy, timing, wire};
 
@@ -132,7 +133,7 @@ async fn a_stored_result_is_forgotten() {
             .lock("boleto:42")
             .once(day)
             .on_interrupted(lockruntime::OnInterrupted::Run)
-            .run(async { Ok::<_, String>(1) })
+            .run(async || Ok::<_, String>(1))
     };
     assert!(!pay().await.unwrap().unwrap().replayed);
     let shown = lockctl(&url, &["show", "boleto:42"]);
@@ -163,7 +164,7 @@ async fn the_mark_of_an_interrupted_attempt_is_shown() {
         .max_hold(timing::millis(300))
         .once(timing::timeout())
         .on_interrupted(lockruntime::OnInterrupted::Run);
-    let stopped = request.run(std::future::pending::<Result<(), ()>>());
+    let stopped = request.run(std::future::pending::<Result<(), ()>>);
     stopped.await.unwrap_err();
     locks.shutdown(timing::timeout()).await;
     let shown = lockctl(&url, &["show", "boleto:42"]);
@@ -186,7 +187,7 @@ async fn a_result_is_forgotten_by_its_escaped_key() {
             .lock(key)
             .once(timing::timeout())
             .on_interrupted(lockruntime::OnInterrupted::Run);
-        call.run(async { Ok::<_, ()>(1) }).await.unwrap().unwrap();
+        call.run(async || Ok::<_, ()>(1)).await.unwrap().unwrap();
     }
     for code in [SUCCESS, NOT_HELD] {
         assert_eq!(
@@ -194,14 +195,8 @@ async fn a_result_is_forgotten_by_its_escaped_key() {
             code
         );
     }
-    assert!(locks.stored_result("discount:5%").await.unwrap().is_none());
-    assert!(
-        locks
-            .stored_result("discount:5%25")
-            .await
-            .unwrap()
-            .is_some()
-    );
+    assert!(locks.result_ttl("discount:5%").await.unwrap().is_none());
+    assert!(locks.result_ttl("discount:5%25").await.unwrap().is_some());
 }
 
 /// An eviction with the tokens of an earlier holder does nothing. With the right tokens the next waiter gets the lock, and the holder's
@@ -218,7 +213,7 @@ async fn an_operator_releases_the_holder_that_was_shown_and_no_later_one() {
     let body = timing::timeout();
     let holder = {
         let locks = second.clone();
-        tokio::spawn(async move { locks.lock(key).run(timing::pass(body)).await })
+        tokio::spawn(async move { locks.lock(key).run(|| timing::pass(body)).await })
     };
     let held = timing::soon("the second holds it", async {
         loop {

@@ -5,6 +5,7 @@ use std::io::{self, Write};
 use lockruntime::cli::{self, NO_REPLY, NOT_HELD, SUCCESS, Screen, USAGE_ERROR};
 use lockruntime::{LockError, LockManager, distributed_lock};
 use tests::lockctl::{Output, lockctl};
+use tests::lookups::Lookups;
 use tests::{RedisServer, wire};
 
 use crate::{DAY, interrupt, on_each_backend};
@@ -39,10 +40,10 @@ async fn refund(id: u64) -> Result<u64, LockError> {
 /// A call without the attribute, whose function returns an empty text.
 async fn call(locks: &LockManager, key: &str) -> Result<String, LockError> {
     let done = locks
-        .lock(key)
+        .lock(lockruntime::raw(key))
         .once(DAY)
         .on_interrupted(lockruntime::OnInterrupted::Run)
-        .run(async { Ok::<_, ()>(String::new()) });
+        .run(async || Ok::<_, ()>(String::new()));
     Ok(done.await?.unwrap().value)
 }
 
@@ -121,12 +122,12 @@ async fn no_retry_runs_while_a_typo_is_corrected() {
 async fn a_result_keeps_its_ttl_its_function_and_its_fingerprint() {
     on_each_backend(async |url, locks| {
         locks.scope(pay(1, 990)).await.unwrap();
-        let before = locks.stored_result("boleto:1").await.unwrap().unwrap();
+        let before = locks.result_ttl("boleto:1").await.unwrap().unwrap();
         let largest = format!("\"{}\"", "x".repeat(256 * 1_024 - 2));
         for json in [&largest, "7"] {
             assert_eq!(replace(url, "boleto:1", json).code, SUCCESS, "{url}");
         }
-        let after = locks.stored_result("boleto:1").await.unwrap().unwrap();
+        let after = locks.result_ttl("boleto:1").await.unwrap().unwrap();
         assert!((DAY / 2..=before).contains(&after), "{url}: {after:?}");
         assert_eq!(locks.scope(pay(1, 990)).await.unwrap(), 7);
         let other = locks.scope(pay(1, 5)).await;
@@ -186,7 +187,7 @@ async fn only_the_value_that_was_printed_is_replaced() {
             Ok(())
         });
         assert_eq!(code, NOT_HELD, "{url}");
-        assert_eq!(locks.stored_result("boleto:1").await.unwrap(), None);
+        assert_eq!(locks.result_ttl("boleto:1").await.unwrap(), None);
     })
     .await;
 }
@@ -246,9 +247,9 @@ async fn the_error_says_which_part_of_the_return_type_the_json_is() {
 async fn show_and_the_retry_say_that_a_value_is_missing_and_that_its_type_comes_first() {
     on_each_backend(async |url, locks| {
         let measure = async |key, rate: f64| {
-            let once = locks.lock(key).once(DAY);
+            let once = locks.lock(lockruntime::raw(key)).once(DAY);
             let once = once.on_interrupted(lockruntime::OnInterrupted::Run);
-            once.run(async { Ok::<_, ()>(rate) }).await
+            once.run(async || Ok::<_, ()>(rate)).await
         };
         measure("stored", 1.5).await.unwrap().unwrap();
         let shown = lockctl(url, &["show", "stored"]).out;

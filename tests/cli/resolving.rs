@@ -6,15 +6,18 @@ use lockruntime::cli::{NOT_HELD, SUCCESS, USAGE_ERROR};
 use lockruntime::{LockError, LockManager, OnInterrupted, Resolution, Resolved};
 use serde_json::json;
 use tests::lockctl::lockctl;
+use tests::lookups::Lookups;
 use tests::{RedisServer, logs};
 
 use crate::{DAY, interrupt};
 
 /// The value that a retry gets, which is `[0]` if its function runs.
 async fn retry(locks: &LockManager, key: &str) -> Result<Vec<u128>, LockError> {
-    let request = locks.lock(key).once(DAY);
-    let request = request.on_interrupted(OnInterrupted::Refuse);
-    let done = request.run(async { Ok::<_, ()>(vec![0]) }).await?;
+    let request = locks.lock(lockruntime::raw(key)).once(DAY);
+    let request = request.on_interrupted(OnInterrupted::RefuseAfter(
+        lockruntime::EffectStart::AtStartEffect,
+    ));
+    let done = request.run(async || Ok::<_, ()>(vec![0])).await?;
     Ok(done.unwrap().value)
 }
 
@@ -159,9 +162,9 @@ async fn a_key_that_is_busy_or_not_marked_stays_as_it_is() {
         });
         assert_eq!((output.code, output.json()), (NOT_HELD, expected));
     }
-    assert!(locks.interrupted("held").await.unwrap().is_some());
-    assert!(locks.stored_result("paid").await.unwrap().is_some());
-    assert_eq!(locks.stored_result("new").await.unwrap(), None);
+    assert!(locks.mark_ttl("held").await.unwrap().is_some());
+    assert!(locks.result_ttl("paid").await.unwrap().is_some());
+    assert_eq!(locks.result_ttl("new").await.unwrap(), None);
 }
 
 #[tokio::test]
@@ -203,9 +206,11 @@ async fn a_value_that_can_not_be_stored_logs_a_warning_and_still_counts_as_done(
         ("value:small", (String::new(), BTreeMap::new()), 0),
     ] {
         interrupt(&locks, key).await;
-        let resolved = locks.resolve(key, async { Ok::<_, ()>(Resolution::Done(value)) });
+        let resolved = locks.resolve(lockruntime::raw(key), async || {
+            Ok::<_, ()>(Resolution::Done(value))
+        });
         assert_eq!(resolved.await.unwrap(), Ok(Resolved::Done));
-        assert!(locks.stored_result(key).await.unwrap().is_some());
+        assert!(locks.result_ttl(key).await.unwrap().is_some());
         let mut logged = logs::warnings_about(&[key]);
         logged.retain(|line| line.contains("--replace"));
         assert_eq!(logged.len(), warnings, "{key}: {logged:?}");

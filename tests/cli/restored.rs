@@ -21,7 +21,7 @@ async fn pay(locks: &LockManager, bank: &Bank, id: u64) -> Result<u64, LockError
 }
 
 fn start(url: &str) -> LockManager {
-    let builder = manager_builder(url).check_durability(true);
+    let builder = manager_builder(url).durability(lockruntime::Durability::Checked);
     builder.wait(timing::long_wait()).build().unwrap()
 }
 

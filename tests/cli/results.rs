@@ -106,10 +106,10 @@ async fn each_result_is_listed_once_and_whole_over_many_pages() {
             join_all(chunk.iter().map(async |number| {
                 let key = format!("k:{number}");
                 let once = locks
-                    .lock(&key)
+                    .lock(lockruntime::raw(&key))
                     .once(DAY)
                     .on_interrupted(OnInterrupted::Run);
-                let done = once.run(async { Ok::<_, ()>((*number, text_of(*number))) });
+                let done = once.run(async || Ok::<_, ()>((*number, text_of(*number))));
                 done.await.unwrap().unwrap();
             }))
             .await;
@@ -209,7 +209,7 @@ async fn results_without_a_name_are_counted_and_a_missing_migration_is_named() {
 
     // This drops the trigger too, and leaves the table as migration 5 has it.
     sql.run("ALTER TABLE lockruntime.results DROP key CASCADE");
-    locks.lock("old").run(async {}).await.unwrap();
+    locks.lock("old").run(async || {}).await.unwrap();
     let output = lockctl(url, &["results", "--json"]);
     assert_eq!(
         (output.code, &output.json()["unnamed"]),

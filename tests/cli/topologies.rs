@@ -12,7 +12,12 @@ use tests::wire::ENVIRONMENT;
 const LEASE: Duration = Duration::from_secs(60);
 
 async fn hold(locks: &LockManager, key: &str) -> LockGuard {
-    locks.lock(key).lease(LEASE).acquire().await.unwrap()
+    locks
+        .lock(lockruntime::raw(key))
+        .lease(LEASE)
+        .acquire()
+        .await
+        .unwrap()
 }
 
 /// Lists, shows and takes away one lock.

@@ -89,7 +89,7 @@ async fn a_foreign_value_on_one_master_does_not_hide_the_holder() {
             .run::<()>(&["SET", &wire::record(&key), "theirs"]);
         let free = lockctl(&masters.url(), &["ls", &key]).out;
         assert!(free.contains("broken: on 1 of the masters"), "{free}");
-        let _guard = locks.lock(&key).acquire().await.unwrap();
+        let _guard = locks.lock(lockruntime::raw(&key)).acquire().await.unwrap();
         let json = lockctl(&masters.url(), &["ls", &key, "--json"]).json();
         assert_eq!(json["locks"][0]["state"], "held");
     }

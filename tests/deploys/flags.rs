@@ -161,7 +161,11 @@ async fn resign(leadership: &Leadership) {
 
 /// How many tickets hold the key, and how many wait for it.
 async fn count_tickets(observer: &TestLocks, key: &str) -> (usize, usize) {
-    let snapshot = observer.manager().snapshot(key).await.unwrap();
+    let snapshot = observer
+        .manager()
+        .snapshot(lockruntime::raw(key))
+        .await
+        .unwrap();
     (snapshot.held.iter().count(), snapshot.waiting.len())
 }
 
@@ -301,7 +305,7 @@ async fn a_campaign_that_can_never_lead_fails_at_once() {
     logs::listen();
     let locks = LockManager::memory();
     let name = "";
-    let without_name = lockruntime::key!("flag:<name>").leak();
+    let without_name = lockruntime::key!("flag:<name>");
     let others = [
         (
             locks.leader("flag:invalid").timeout(SECOND),

@@ -67,7 +67,7 @@ async fn calls_that_were_queued_before_a_joined_one_started_get_their_locks() {
     sleep(SECOND / 10).await;
     let locks = process.manager().clone();
     let handler = async move {
-        let credits = locks.lock_all(["b", "c"]).run(async {});
+        let credits = locks.lock_all(["b", "c"]).run(async || {});
         tokio::join!(biased; credits, pay(locks.clone()), hold(locks.clone(), "a", 0))
     };
     let outcomes = request_during_deploy(process.manager(), handler).await;

@@ -7,6 +7,7 @@ use std::time::{Duration, UNIX_EPOCH};
 use lockruntime::testing::TestLocks;
 use lockruntime::{JobRequest, JobRun, LockError, LockManager, OnInterrupted, distributed_lock};
 use tests::logs;
+use tests::lookups::Lookups;
 use tokio::sync::mpsc;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -164,14 +165,7 @@ async fn a_batch_that_overruns_stops_between_payments_and_continues_after_the_us
     assert_eq!(warnings("job:overrun", "stopped at its limit").len(), 2);
     assert_eq!(warnings("job:overrun", "").len(), 2);
     let key = format!("job:overrun:{period}");
-    assert!(
-        process
-            .manager()
-            .stored_result(&key)
-            .await
-            .unwrap()
-            .is_some()
-    );
+    assert!(process.manager().result_ttl(&key).await.unwrap().is_some());
 }
 
 #[tokio::test(start_paused = true)]
@@ -473,7 +467,7 @@ async fn as_a_workers_server_it_ends_when_its_run_has_finished_the_period() {
     journal.add("exit");
     assert_eq!(journal.seconds_of("exit"), [13]);
     let key = format!("job:worker:{period}");
-    assert!(other.manager().stored_result(&key).await.unwrap().is_some());
+    assert!(other.manager().result_ttl(&key).await.unwrap().is_some());
 }
 
 #[tokio::test(start_paused = true)]
@@ -532,10 +526,10 @@ async fn a_period_with_a_stored_value_of_another_type_is_skipped_with_one_warnin
     let key = format!("job:typed:{period}");
     let once = process
         .manager()
-        .lock(&key)
+        .lock(lockruntime::raw(&key))
         .once(PERIOD * 2)
         .on_interrupted(lockruntime::OnInterrupted::Run);
-    once.run(ready(Ok::<_, ()>(42))).await.unwrap().unwrap();
+    once.run(|| ready(Ok::<_, ()>(42))).await.unwrap().unwrap();
     spawn_job(&process, "job:typed", &journal, 1);
     sleep(PERIOD + SECOND).await;
     assert_eq!(journal.seconds_of("start"), [100]);
@@ -550,9 +544,9 @@ async fn a_call_without_the_attribute_does_not_take_a_period_for_its_result() {
     spawn_job(&process, "billing", &journal, 1);
     sleep(SECOND * 2).await;
     let key = format!("billing:{period}");
-    let once = process.manager().lock(&key).once(DAY);
+    let once = process.manager().lock(lockruntime::raw(&key)).once(DAY);
     let once = once.on_interrupted(OnInterrupted::Run);
-    let error = once.run(ready(Ok::<_, ()>(()))).await.unwrap_err();
+    let error = once.run(|| ready(Ok::<_, ()>(()))).await.unwrap_err();
     assert!(error.to_string().contains("scheduled job"), "{error}");
 }
 

@@ -3,6 +3,7 @@
 
 use std::time::{Duration, UNIX_EPOCH};
 
+use tests::lookups::Lookups;
 use tests::timing;
 
 use crate::fleet::{Fleet, Instance, wait_until};
@@ -205,7 +206,7 @@ async fn a_job_runs_again_if_the_backend_loses_its_data() {
     let locks = fleet.manager();
     let period = fleet.epoch.as_millis() / (fleet.second * PERIOD).as_millis();
     let key = format!("job:report:{period}");
-    let is_stored = async || locks.stored_result(&key).await.unwrap().is_some();
+    let is_stored = async || locks.result_ttl(&key).await.unwrap().is_some();
     timing::until_async("the result is stored", is_stored).await;
     fleet.redis.raw().run::<()>(&["FLUSHALL"]);
     fleet.wait_for(2, "effect 0").await;

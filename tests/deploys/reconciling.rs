@@ -199,8 +199,8 @@ async fn each_key_gets_its_turn_under_a_quota_whatever_its_ttl_as_others_come_an
         let newcomer = format!("new-{run}");
         pay(&locks, &bank, &newcomer, WEEK).await.unwrap_err();
         assert_eq!(reconcile(&locks, &bank).await, 31);
-        locks
-            .forget_result(&format!("boleto:{newcomer}"))
+        _ = locks
+            .forget_result(lockruntime::raw(format!("boleto:{newcomer}")))
             .await
             .unwrap();
         let lookups = std::mem::take(&mut bank.books().lookups);
@@ -261,7 +261,7 @@ async fn the_job_decodes_any_text_id_from_its_key_or_fails() {
             .lock(&key)
             .once(timing::timeout())
             .on_interrupted(lockruntime::OnInterrupted::Run)
-            .run(async {
+            .run(async || {
                 lockruntime::start_effect();
                 Err::<(), _>("no answer")
             });

@@ -98,7 +98,7 @@ impl Site {
 
     /// Records an operator's answer, and writes no row.
     async fn resolve(&self, answer: Resolution<Receipt>) -> Resolved {
-        let resolved = self.shop.locks.resolve(KEY, ready(Ok::<_, ()>(answer)));
+        let resolved = self.shop.locks.resolve(KEY, || ready(Ok::<_, ()>(answer)));
         resolved.await.unwrap().unwrap()
     }
 

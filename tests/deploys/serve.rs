@@ -32,7 +32,7 @@ async fn spawn_call(locks: &LockManager, seconds: u32) -> JoinHandle<(Result<(),
     let locks = locks.clone();
     let start = Instant::now();
     let call = tokio::spawn(async move {
-        let outcome = locks.lock("key").run(sleep(SECOND * seconds)).await;
+        let outcome = locks.lock("key").run(|| sleep(SECOND * seconds)).await;
         (outcome, start.elapsed().as_secs())
     });
     sleep(SECOND / 10).await;
@@ -117,7 +117,7 @@ async fn an_idle_server_does_not_end_the_drain_of_another() {
         (&mut stop).await;
         assert!(locks.is_shutting_down());
         sleep(SECOND * 4).await;
-        locks.lock("key").run(stop).await
+        locks.lock("key").run(|| stop).await
     };
     let outcomes = tokio::join!(
         locks.serve(sleep(SECOND), BUDGET, idle_server),
@@ -172,7 +172,7 @@ async fn a_server_that_is_always_ready_ends_with_the_budget() {
     let server = |_stop| stay_ready().map(Ok::<(), io::Error>);
     let serving = locks.serve(ready(()), timing::millis(200), server);
     timing::soon("it returns", serving).await.unwrap();
-    let call = locks.lock("key").run(async {}).await;
+    let call = locks.lock("key").run(async || {}).await;
     assert!(matches!(call, Err(LockError::ShuttingDown { .. })));
 }
 
@@ -188,7 +188,7 @@ async fn a_shutdown_stops_abandoned_work_that_is_always_ready() {
             .lock("key")
             .once(BUDGET)
             .on_interrupted(lockruntime::OnInterrupted::Run)
-            .run(ready(Ok::<_, ()>(())));
+            .run(|| ready(Ok::<_, ()>(())));
         started.send(payment.await).unwrap();
         stay_ready().await;
     }));
@@ -222,13 +222,13 @@ async fn beside_axum_a_spawned_actix_web_finishes_its_handlers() -> io::Result<(
         let locks = own.clone();
         let sender = sender.clone();
         async move {
-            let debit = async {
+            let debit = async || {
                 sender.send("debit").unwrap();
                 locks.shutdown_requested().await;
                 timing::pass(timing::moment()).await;
             };
             locks.lock("from").run(debit).await?;
-            let credit = async { sender.send("credit").unwrap() };
+            let credit = async || sender.send("credit").unwrap();
             locks.lock("to").run(credit).await.map(|()| "done")
         }
     };
@@ -278,11 +278,11 @@ async fn serve_counts_what_the_backend_has_not_confirmed_however_its_server_ends
                     request
                         .once(BUDGET * 10)
                         .on_interrupted(lockruntime::OnInterrupted::Run)
-                        .run(payment)
+                        .run(|| payment)
                         .await,
                 );
             } else {
-                drop(request.run(payment).await);
+                drop(request.run(|| payment).await);
             }
         };
         let signal = sleep(SECOND).map(|()| process.cut());
@@ -310,7 +310,7 @@ async fn serve_is_silent_if_the_backend_is_back_within_the_budget() {
     let log = ThreadLog::start();
     let process = TestLocks::new();
     let locks = process.manager();
-    let payment = async {
+    let payment = async || {
         process.cut();
         Ok::<(), ()>(())
     };

@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 use lockruntime::LockManager;
 use rustix::process::{Pid, Signal, kill_process};
 use tests::fault::{Close, Flow, Proxy};
+use tests::lookups::Lookups;
 use tests::postgres::{self, DATABASE, PostgresServer};
 use tests::{RedisServer, tidy, timing, wire};
 
@@ -119,8 +120,8 @@ async fn an_interrupted_attempt_keeps_its_mark_and_a_finished_one_stores_its_res
             let program = start([ending, RUNTIMES[0], "new"], &url(&proxy.address()), "");
             end_on_slow_link(program, ending, &proxy);
             assert!(locks.snapshot("job").await.unwrap().held.is_none());
-            assert_eq!(locks.interrupted("job").await.unwrap().is_none(), is_done);
-            assert_eq!(locks.stored_result("job").await.unwrap().is_some(), is_done);
+            assert_eq!(locks.mark_ttl("job").await.unwrap().is_none(), is_done);
+            assert_eq!(locks.result_ttl("job").await.unwrap().is_some(), is_done);
         }
     }
 }
@@ -243,7 +244,7 @@ async fn a_waiter_on_another_thread_does_not_start_and_gets_no_mark() {
     guard.release().await.unwrap();
     let ended = hazard.program.await_exit();
     assert!(ended.lines.iter().all(|line| line == "step"), "{ended:?}");
-    assert_eq!(locks.interrupted("payment").await.unwrap(), None);
+    assert_eq!(locks.mark_ttl("payment").await.unwrap(), None);
 }
 
 #[tokio::test]
@@ -251,7 +252,7 @@ async fn a_call_that_arrives_during_the_wait_ends_it_and_sends_nothing() {
     let other = RedisServer::start();
     Hazard::start("late_call", &other).assert_no_full_wait("late_call");
     assert!(!other.raw().has(&wire::record("payment")));
-    assert_eq!(other.manager().interrupted("payment").await.unwrap(), None);
+    assert_eq!(other.manager().mark_ttl("payment").await.unwrap(), None);
 }
 
 #[test]
@@ -374,7 +375,7 @@ async fn a_manager_that_is_built_during_the_wait_is_held_back_too() {
     let other = RedisServer::start();
     Hazard::start("late_manager", &other).assert_no_full_wait("late_manager");
     assert!(!other.raw().has(&wire::record("payment")));
-    assert_eq!(other.manager().interrupted("payment").await.unwrap(), None);
+    assert_eq!(other.manager().mark_ttl("payment").await.unwrap(), None);
 }
 
 #[test]

@@ -12,7 +12,11 @@ use tokio::time::Instant;
 const SECOND: Duration = Duration::from_secs(1);
 
 async fn is_free(locks: &LockManager, key: &str) -> bool {
-    locks.lock(key).try_acquire().await.is_ok()
+    locks
+        .lock(lockruntime::raw(key))
+        .try_acquire()
+        .await
+        .is_ok()
 }
 
 #[tokio::test(start_paused = true)]
@@ -23,9 +27,9 @@ async fn a_call_that_max_hold_ends_returns_after_its_release() {
     for keys in [&["a"][..], &["b", "c"]] {
         let request = process
             .manager()
-            .lock_all(keys.iter().copied())
+            .lock_all(keys.iter().map(lockruntime::raw))
             .max_hold(SECOND);
-        let outcome = request.run(pending::<()>()).await;
+        let outcome = request.run(pending::<()>).await;
         assert!(matches!(outcome, Err(LockError::HoldCapReached { .. })));
         for key in keys {
             assert!(is_free(other.manager(), key).await, "{key}");
@@ -42,7 +46,7 @@ async fn a_function_that_returns_after_max_hold_waits_for_its_release() {
         .url(&server.url_at(&proxy.address()));
     let builder = calls::patient(builder).release_timeout(timing::timeout());
     let locks = builder.build().unwrap();
-    let function = async {
+    let function = async || {
         proxy.delay(timing::millis(100));
         timing::block(timing::lease());
     };
@@ -60,7 +64,7 @@ async fn after_max_hold_only_an_awaited_call_waits_and_only_for_its_release_time
             request = request.release_in_background();
         }
         let start = Instant::now();
-        let function = async {
+        let function = async || {
             process.cut();
             pending::<()>().await;
         };
@@ -80,7 +84,7 @@ async fn a_shutdown_warns_of_what_the_backend_has_not_confirmed() {
     ] {
         let process = TestLocks::new();
         let request = process.manager().lock("unconfirmed");
-        let function = async {
+        let function = async || {
             process.cut();
             Ok::<u8, ()>(1)
         };

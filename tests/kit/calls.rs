@@ -36,7 +36,7 @@ pub fn variant(error: &LockError) -> String {
 /// counts its requests.
 pub async fn connect(locks: &LockManager) {
     let first = locks.lock("first-call").lease(timing::lease());
-    let first = first.wait(timing::timeout()).run(async {}).await;
+    let first = first.wait(timing::timeout()).run(async || {}).await;
     first.expect("the storage is reachable");
 }
 
@@ -57,7 +57,9 @@ pub async fn hand_off(managers: [&LockManager; 2], key: &str, times: usize) {
     let lock = |locks: &LockManager| {
         let (locks, key) = (locks.clone(), key.to_owned());
         tokio::spawn(async move {
-            let lock = locks.lock(&key).lease(timing::long_lease());
+            let lock = locks
+                .lock(lockruntime::raw(&key))
+                .lease(timing::long_lease());
             lock.wait(timing::timeout()).acquire().await
         })
     };
@@ -66,7 +68,7 @@ pub async fn hand_off(managers: [&LockManager; 2], key: &str, times: usize) {
         for locks in managers.into_iter().cycle().take(times) {
             let next = lock(locks);
             timing::until_async("the next call waits", async || {
-                let seen = locks.snapshot(key).await;
+                let seen = locks.snapshot(lockruntime::raw(key)).await;
                 seen.is_ok_and(|seen| !seen.waiting.is_empty())
             })
             .await;

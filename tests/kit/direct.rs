@@ -12,7 +12,10 @@ pub async fn warm(locks: &LockManager, raw: &Raw) {
     let known: u64 = raw.run(&["CLIENT", "ID"]);
     let known = clients(raw).iter().map(|(id, _)| *id).fold(known, u64::max);
     let is_used = async || {
-        let call = locks.lock("warm-up").wait(timing::timeout()).run(async {});
+        let call = locks
+            .lock("warm-up")
+            .wait(timing::timeout())
+            .run(async || {});
         call.await.expect("the server is reachable");
         let mut clients = clients(raw).into_iter();
         clients.any(|(id, is_direct)| id > known && is_direct)

@@ -10,6 +10,7 @@
 //! | [`process`] | other processes that take locks |
 //! | [`register`] | a server without faults, where functions record that they entered and left |
 //! | [`calls`] | connect first, managers with which nothing expires, handoffs, functions that count their runs |
+//! | [`lookups`] | the TTL of a key's result or mark |
 //! | [`direct`] | a runtime's direct connection |
 //! | [`silence`] | late renewals and stalls, which the suites try on each backend |
 //! | [`rival`] | calls an annotated function while another caller tries to get the lock |
@@ -35,6 +36,7 @@ pub mod history;
 pub mod joined;
 pub mod lockctl;
 pub mod logs;
+pub mod lookups;
 pub mod masters;
 pub mod memory;
 pub mod meters;

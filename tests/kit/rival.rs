@@ -124,7 +124,7 @@ pub fn refused(key: &str) -> impl Future<Output = ()> + Send + use<> {
     let key = key.to_owned();
     async move {
         let rival = here();
-        let entered = rival.locks.lock(&key).try_acquire().await;
+        let entered = rival.locks.lock(lockruntime::raw(&key)).try_acquire().await;
         let error = match entered {
             Ok(_guard) => panic!("a rival entered {key:?} at {caller}"),
             Err(error) => error,

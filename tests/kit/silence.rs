@@ -95,7 +95,7 @@ pub async fn time_to_report_a_stall(
     };
     proxy.flow(Flow::Hold, Flow::Hold);
     let call = locks.lock("boleto:reported").wait(timing::long_wait());
-    let (outcome, ()) = tokio::join!(call.run(async {}), async {
+    let (outcome, ()) = tokio::join!(call.run(async || {}), async {
         timing::until("it is reported", timing::timeout(), || first().is_some()).await;
         proxy.heal();
     });

@@ -71,7 +71,7 @@ async fn an_empty_value_is_refused_before_any_command() {
         .zip(["<self.tenant>", "<id>", "<self.tenant>", "<name>"])
     {
         assert!(matches!(error, LockError::InvalidKey { .. }), "{error}");
-        assert!(!error.is_busy() && !error.is_retryable());
+        assert!(!error.is_busy() && !error.is_safe_to_retry());
         assert!(format!("{error:#}").contains(name), "{error}");
     }
     assert_eq!(ran.load(Ordering::SeqCst), 0);
@@ -112,7 +112,11 @@ async fn long_keys_that_differ_at_their_end_are_different_locks() {
             assert_ne!(long_or_not(&other).await.unwrap(), key);
 
             let text = format!("boleto:long-name-{name}");
-            let guard = manager.lock(&text).acquire().await.unwrap();
+            let guard = manager
+                .lock(lockruntime::raw(&text))
+                .acquire()
+                .await
+                .unwrap();
             assert_eq!(guard.key().as_str(), key);
             assert!(long_or_not(&name).await.unwrap_err().is_busy());
             let error = long_in_turn(&name).await.unwrap_err();
@@ -225,17 +229,17 @@ async fn a_call_never_waits_for_its_own_lock() {
     let manager = server.manager();
     let monitor = server.monitor();
 
-    let outer = async {
+    let outer = async || {
         let start = monitor.mark();
         let strict = manager.lock("boleto:own-lock").reentrant(false);
-        let error = strict.run(async {}).await.unwrap_err();
+        let error = strict.run(async || {}).await.unwrap_err();
         assert_eq!(variant(&error), "SelfDeadlock", "{error}");
         let guard = manager.lock("boleto:own-lock").acquire().await.unwrap_err();
         assert_eq!(variant(&guard), "SelfDeadlock", "{guard}");
         assert_eq!(wire::executed(&monitor.since(start), Verb::Acquire), 0);
 
         let token = || lockruntime::current().unwrap().fencing_token();
-        let nested = manager.lock("boleto:own-lock").run(async { token() });
+        let nested = manager.lock("boleto:own-lock").run(async || token());
         assert_eq!(nested.await.unwrap(), token());
 
         let spawned = tokio::spawn({
@@ -260,10 +264,10 @@ async fn a_call_never_waits_for_its_own_lock() {
     let nested = |first: &'static str, second: &'static str| {
         let (manager, both) = (manager.clone(), Arc::clone(&both));
         tokio::spawn(async move {
-            let body = async {
+            let body = async || {
                 both.wait().await;
                 let inner = manager.lock(second).wait(timing::millis(300));
-                inner.run(async {}).await
+                inner.run(async || {}).await
             };
             manager.lock(first).run(body).await.unwrap()
         })

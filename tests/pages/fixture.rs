@@ -27,7 +27,11 @@ async fn keep_first(value: u32) -> Result<u32, LockError> {
 
 #[distributed_lock(key = "probe:<id>")]
 async fn is_locked_in(locks: &LockManager, id: u32) -> Result<bool, LockError> {
-    Ok(locks.snapshot(&format!("probe:{id}")).await?.held.is_some())
+    Ok(locks
+        .snapshot(lockruntime::raw(format!("probe:{id}")))
+        .await?
+        .held
+        .is_some())
 }
 
 /// Gives the test its own runtime, as `#[tokio::test]` does.

@@ -38,7 +38,7 @@ use lockruntime::{LockError, LockManager};
 async fn export_all_shops(locks: &LockManager, db: &Database) -> Result<String, Failure> {
     let wait = Duration::from_secs(20);
     let permit = || locks.lock("export").permits(3).wait(wait).acquire();
-    let take_both = async { Ok::<_, LockError>((permit().await?, permit().await?)) };
+    let take_both = async || Ok::<_, LockError>((permit().await?, permit().await?));
     let collecting = locks.lock("collect:export").wait(wait);
     let (first, second) = collecting.run(take_both).await??;
     // A guard doesn't cancel your code when its permit is lost.
@@ -250,7 +250,7 @@ async fn a_readers_wait_ends_its_deadlock_under_a_write_guard_and_a_nested_read_
     assert!(matches!(*error, LockError::WaitTimedOut { .. }), "{error}");
     drop(guard);
 
-    let nested = locks.lock("catalog:1").write().run(async { read().await });
+    let nested = locks.lock("catalog:1").write().run(async || read().await);
     assert_eq!(nested.await.unwrap().unwrap().unwrap().products, "old");
 }
 

@@ -100,8 +100,8 @@ async fn a_function_under_the_same_lock_can_have_the_transaction() {
     let inner = || service.borrows(&bank.key, &["a"]);
     let outer = bank
         .locks
-        .lock(&bank.key)
-        .run(async { tokio::try_join!(inner(), inner()) });
+        .lock(lockruntime::raw(&bank.key))
+        .run(async || tokio::try_join!(inner(), inner()));
     bank.locks.scope(outer).await.unwrap().unwrap();
     assert_eq!(bank.receipts().await.len(), 2);
 }
@@ -263,7 +263,7 @@ async fn an_inner_transaction_that_cannot_begin_says_that_work_has_begun() {
     let db = bank.read_only();
     let inner = || with_json(&db, &bank.key, StatusCode::OK);
     assert!(!bank.locks.scope(inner()).await.unwrap_err().is_inner());
-    let outer = bank.locks.lock("order").run(bank.locks.scope(inner()));
+    let outer = bank.locks.lock("order").run(|| bank.locks.scope(inner()));
     assert!(outer.await.unwrap().unwrap_err().is_inner());
 }
 
@@ -271,7 +271,10 @@ async fn an_inner_transaction_that_cannot_begin_says_that_work_has_begun() {
 async fn a_statement_of_the_library_without_a_reply_ends_the_call() {
     let bank = Bank::new();
     // the call's row is locked by somebody who never commits
-    let request = bank.locks.lock(&bank.key).lease(timing::lease());
+    let request = bank
+        .locks
+        .lock(lockruntime::raw(&bank.key))
+        .lease(timing::lease());
     let pay = async |tx: &mut Tx<'_>| tx.book(&bank.key).await;
     request
         .clone()
@@ -289,7 +292,7 @@ async fn a_statement_of_the_library_without_a_reply_ends_the_call() {
         .unwrap();
     let error = request.transaction(&bank.db, pay).await.unwrap_err();
     assert!(
-        format!("{error:#}").contains("no reply within") && error.is_retryable(),
+        format!("{error:#}").contains("no reply within") && error.is_safe_to_retry(),
         "{error}"
     );
     blocker.rollback().await.unwrap();
@@ -329,6 +332,6 @@ on_each_driver! {
         let Err(Failure::Lock(error)) = optional(&db, "", &bank.key, "SELECT").await else {
             panic!("it has a reply");
         };
-        assert!(matches!(error, LockError::CommitUnknown { .. }) && !error.is_retryable(), "{error}");
+        assert!(matches!(error, LockError::CommitUnknown { .. }) && !error.is_safe_to_retry(), "{error}");
     }
 }

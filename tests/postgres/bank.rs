@@ -239,19 +239,32 @@ impl Bank {
 
     /// The test's lock.
     pub(crate) async fn guard(&self) -> LockGuard {
-        self.locks.lock(&self.key).acquire().await.unwrap()
+        self.locks
+            .lock(lockruntime::raw(&self.key))
+            .acquire()
+            .await
+            .unwrap()
     }
 
     /// The same lock with a greater token, while the earlier holders still believe in theirs. It evicts after a third of this lease.
     pub(crate) async fn successor(&self, lease: Duration) -> LockGuard {
         let locks = self.forgetful();
-        locks.lock(&self.key).lease(lease).acquire().await.unwrap()
+        locks
+            .lock(lockruntime::raw(&self.key))
+            .lease(lease)
+            .acquire()
+            .await
+            .unwrap()
     }
 
     /// Takes the lock from its holder, which notices that.
     pub(crate) async fn take_away(&self, lock: &HeldLock) {
         let key = lock.key().as_str();
-        _ = self.locks.evict(key, lock.owner_token()).await.unwrap();
+        _ = self
+            .locks
+            .evict(lockruntime::raw(key), lock.owner_token())
+            .await
+            .unwrap();
         assert!(lock.extend(timing::lease()).await.unwrap_err().is_lost());
     }
 
@@ -376,8 +389,10 @@ pub(crate) async fn request(
     locks: &LockManager,
     db: &Pool,
 ) -> Result<Done<i64>, LockError> {
-    let once = locks.lock(&bank.key).once(DAY);
-    let once = once.on_interrupted(OnInterrupted::Refuse);
+    let once = locks.lock(lockruntime::raw(&bank.key)).once(DAY);
+    let once = once.on_interrupted(OnInterrupted::RefuseAfter(
+        lockruntime::EffectStart::AtStartEffect,
+    ));
     let done = once.transaction(db, async |tx| tx.book(&bank.key).await);
     Ok(done.await?.unwrap())
 }

@@ -13,7 +13,7 @@ async fn pay(bank: &Bank, guard: &LockGuard, db: &Pool) -> Result<i64, LockError
 
 fn assert_rolled_back(error: &LockError) {
     assert!(matches!(error, LockError::Backend { .. }), "{error}");
-    assert!(error.is_retryable(), "{error}");
+    assert!(error.is_safe_to_retry(), "{error}");
     assert!(error.is_rolled_back(), "{error}");
 }
 
@@ -69,14 +69,14 @@ everywhere! {
             let error = paid.unwrap_err();
             assert!(matches!(error, LockError::CommitUnknown { .. }), "{error}");
             // without `once`, a retry could pay again
-            assert!(!error.is_rolled_back() && !error.is_retryable());
+            assert!(!error.is_rolled_back() && !error.is_safe_to_retry());
         }
     }
 
     async fn one_key_that_no_later_holder_has_used_settles_a_commit(bank: Bank) {
         let other = format!("{}:other", bank.key);
         for fault in [Fault::RequestLost, Fault::ReplyLost] {
-            let guard = bank.locks.lock_all([&*bank.key, &*other]).acquire().await.unwrap();
+            let guard = bank.locks.lock_all([&*bank.key, &*other].map(lockruntime::raw)).acquire().await.unwrap();
             let (proxy, db) = bank.breaking(fault).await;
             proxy.hold(true);
             let (paid, ()) = tokio::join!(pay(&bank, &guard, &db), async {
@@ -109,7 +109,7 @@ async fn a_function_that_is_stopped_during_a_commit_inside_it_is_not_called_safe
         let (proxy, db) = bank.breaking(Fault::None).await;
         proxy.hold(true);
         let (tell, lock) = tokio::sync::oneshot::channel();
-        let outer = bank.locks.lock(&bank.key).run(async {
+        let outer = bank.locks.lock(lockruntime::raw(&bank.key)).run(async || {
             let lock = lockruntime::current().unwrap();
             tell.send(lock.clone()).unwrap();
             match has_own_lock {
@@ -128,7 +128,7 @@ async fn a_function_that_is_stopped_during_a_commit_inside_it_is_not_called_safe
         });
         let error = stopped.unwrap_err();
         assert!(
-            matches!(error, LockError::CommitUnknown { .. }) && !error.is_retryable(),
+            matches!(error, LockError::CommitUnknown { .. }) && !error.is_safe_to_retry(),
             "{error}"
         );
         assert_eq!(

@@ -8,6 +8,7 @@ use lockruntime::backend::memory::MemoryBackend;
 use lockruntime::testing::FaultyBackend;
 use lockruntime::transaction::Connection;
 use lockruntime::{Event, HeldLock, LockError, LockManager};
+use tests::lookups::Lookups;
 use tests::{logs, timing};
 use tests_postgres::Tx;
 use tokio::sync::{Notify, oneshot};
@@ -19,10 +20,10 @@ async fn assert_marks_its_caller(bank: &Bank, inner: impl Future, timeout: impl 
     let key = format!("order:{}", bank.key);
     let checkout = bank
         .locks
-        .lock(&key)
+        .lock(lockruntime::raw(&key))
         .once(DAY)
         .on_interrupted(lockruntime::OnInterrupted::Run)
-        .run(async {
+        .run(async || {
             tokio::select! {
                 biased;
                 _ = timeout => {}
@@ -31,7 +32,7 @@ async fn assert_marks_its_caller(bank: &Bank, inner: impl Future, timeout: impl 
             Err::<(), ()>(())
         });
     checkout.await.unwrap().unwrap_err();
-    let mark = bank.locks.interrupted(&key).await.unwrap();
+    let mark = bank.locks.mark_ttl(&key).await.unwrap();
     assert!(mark.is_some(), "a retry would run again");
 }
 
@@ -66,7 +67,7 @@ fn count_cut_off_lines(key: &str) -> usize {
 on_each_driver! {
     async fn a_stopped_call_marks_its_caller_before_its_cleanup(bank: Bank) {
         let (alive, stopped) = oneshot::channel();
-        let call = bank.locks.lock(&bank.key).transaction(&bank.db, async |tx| {
+        let call = bank.locks.lock(lockruntime::raw(&bank.key)).transaction(&bank.db, async |tx| {
             lose_lock(&bank, tx, lockruntime::current().unwrap(), alive).await
         });
         assert_marks_its_caller(&bank, call, stopped).await;
@@ -91,7 +92,7 @@ on_each_driver! {
             }
         });
         let locks = builder.build().unwrap();
-        let call = locks.lock(&bank.key).transaction(&bank.db, async |tx| {
+        let call = locks.lock(lockruntime::raw(&bank.key)).transaction(&bank.db, async |tx| {
             backend.cut();
             tx.run("COMMIT").await
         });
@@ -102,7 +103,7 @@ on_each_driver! {
         let [running, capped, dropped] =
             ["running", "capped", "dropped"].map(|name| format!("{}:{name}", bank.key));
         // Calls with the same template would share one line a minute.
-        let request = |key| bank.locks.lock(key).template(String::from(key).leak());
+        let request = |key| bank.locks.lock(lockruntime::raw(key).template(String::from(key).leak()));
         let has_connection = Notify::new();
         let holder = request(&running).transaction(&bank.db, async |_| {
             has_connection.notify_one();

@@ -31,12 +31,12 @@ macro_rules! typed {
                 let db = Arc::new(db);
                 pay(&locks, &db, &key).await?;
                 pay(&locks, &db, &key).await?;
-                assert!(locks.forget_result_in(&db, &key).await?);
-                let once = locks.lock(&key).once(DAY);
+                assert_eq!(locks.forget_result_in(&db, lockruntime::raw(&key)).await?, lockruntime::Forgotten::Deleted);
+                let once = locks.lock(lockruntime::raw(&key)).once(DAY);
                 assert!(!once.clone().transaction(&db, async |tx| book(tx, &key).await).await??.replayed);
                 assert!(once.try_transaction(&*db, async |tx| book(tx, &key).await).await??.replayed);
-                locks.lock(&key).transaction(&db.database().evict(false), async |tx| book(tx, &key).await).await??;
-                let guard = locks.lock(&key).acquire().await?;
+                locks.lock(lockruntime::raw(&key)).transaction(&db.database().evict(false), async |tx| book(tx, &key).await).await??;
+                let guard = locks.lock(lockruntime::raw(&key)).acquire().await?;
                 guard.transaction(&db, async |tx| book(tx, &key).await).await??;
                 Ok::<_, Error>(())
             };
@@ -116,7 +116,7 @@ async fn the_spellings_that_name_no_driver_mean_sqlx_0_9() {
         }
     }
     async fn forwards(bank: &Bank, db: &impl AsDatabase) -> Result<(), LockError> {
-        let (request, key) = (bank.locks.lock(&bank.key), &bank.key);
+        let (request, key) = (bank.locks.lock(lockruntime::raw(&bank.key)), &bank.key);
         let book = async |tx: &mut sqlx::PgConnection| Ok(tests_postgres::book(tx, key).await?);
         request
             .clone()
@@ -321,7 +321,7 @@ mod minimal {
         let call = async |leaks: bool, succeeds: bool| {
             let once = bank
                 .locks
-                .lock(&bank.key)
+                .lock(lockruntime::raw(&bank.key))
                 .once(DAY)
                 .on_interrupted(lockruntime::OnInterrupted::Run);
             let call = once.transaction(&db, async |tx| {

@@ -22,7 +22,7 @@ everywhere! {
         for round in 0..3 {
             let keys = Vec::from_iter((0..POOL).map(|number| format!("{}:{number}", bank.key)));
             let read = format!("SELECT 'round {round}' FROM {table}");
-            let calls = keys.iter().map(|key| bank.locks.lock(key).transaction(&db, async |tx| tx.run(&read).await));
+            let calls = keys.iter().map(|key| bank.locks.lock(lockruntime::raw(key)).transaction(&db, async |tx| tx.run(&read).await));
             let all_wait = format!("(SELECT count(*) FROM {waiting} AND query LIKE '%round {round}%') = {POOL}");
             tokio::select! {
                 ended = join_all(calls) => panic!("{ended:?}"),
@@ -42,7 +42,7 @@ on_each_driver! {
         let sleeps = format!("SELECT pg_sleep(1000), '{}'", bank.key);
         let is_sleeping = format!("EXISTS (SELECT FROM pg_stat_activity WHERE wait_event = 'PgSleep' AND query LIKE '%{}%')", bank.key);
         tokio::select! {
-            slept = bank.locks.lock(&bank.key).transaction(&db, async |tx| tx.run(&sleeps).await) => panic!("{slept:?}"),
+            slept = bank.locks.lock(lockruntime::raw(&bank.key)).transaction(&db, async |tx| tx.run(&sleeps).await) => panic!("{slept:?}"),
             () = bank.until(&is_sleeping) => {}
         }
         bank.until(&format!("NOT {is_sleeping}")).await;

@@ -6,6 +6,7 @@ use std::panic::AssertUnwindSafe;
 use futures_util::FutureExt;
 use lockruntime::transaction::Connection;
 use lockruntime::{LockError, OnInterrupted};
+use tests::lookups::Lookups;
 use tests::timing;
 use tests_postgres::{Kind, Tx};
 use tokio::sync::Notify;
@@ -14,7 +15,7 @@ use crate::bank::{Bank, DAY, Failure, Sql, pay, request};
 
 fn assert_ended(error: &LockError, case: &str) {
     let is_right = matches!(error, LockError::CommitUnknown { once: false, .. })
-        && !error.is_retryable()
+        && !error.is_safe_to_retry()
         && !error.is_rolled_back();
     assert!(
         is_right && format!("{error:#}").contains("must not run COMMIT"),
@@ -31,11 +32,12 @@ async fn assert_blocked(bank: &Bank, case: &str) {
         "{case}: {retry:?}"
     );
     assert_eq!(bank.receipts().await.len(), before, "{case}");
-    assert!(
+    assert_eq!(
         bank.locks
-            .forget_result_in(&bank.db, &bank.key)
+            .forget_result_in(&bank.db, lockruntime::raw(&bank.key))
             .await
             .unwrap(),
+        lockruntime::Forgotten::Deleted,
         "{case}"
     );
 }
@@ -53,7 +55,7 @@ everywhere! {
             "ROLLBACK AND CHAIN; SAVEPOINT inner_one",
         ];
         for (sql, ends) in helpers.into_iter().flat_map(|sql| [(sql, Ok(0)), (sql, Err(()))]) {
-            let call = bank.locks.lock(&bank.key).once(DAY).transaction(&bank.db, async |tx| {
+            let call = bank.locks.lock(lockruntime::raw(&bank.key)).once(DAY).transaction(&bank.db, async |tx| {
                 tx.book(&bank.key).await.unwrap();
                 drop(tx.run(sql).await);
                 ends
@@ -72,7 +74,7 @@ async fn a_claim_that_is_written_again_refuses_another_request_as_such() {
     let call = async |amount: &str| {
         let once = bank
             .locks
-            .lock(&bank.key)
+            .lock(lockruntime::raw(&bank.key))
             .once(DAY)
             .on_interrupted(OnInterrupted::Run)
             .fingerprint(amount);
@@ -91,7 +93,7 @@ async fn a_claim_that_is_written_again_refuses_another_request_as_such() {
 on_each_driver! {
     /// A limit that the reference names: this looks like a failure in the library's own transaction.
     async fn a_function_that_rolls_back_and_fails_in_its_own_transaction_can_run_again(bank: Bank) {
-        let call = bank.locks.lock(&bank.key).once(DAY).transaction(&bank.db, async |tx| {
+        let call = bank.locks.lock(lockruntime::raw(&bank.key)).once(DAY).transaction(&bank.db, async |tx| {
             tx.run("ROLLBACK").await.unwrap();
             tx.book(&bank.key).await.unwrap();
             tx.run("BEGIN; SELECT 1 / 0").await.map_err(drop)
@@ -105,7 +107,7 @@ on_each_driver! {
     async fn a_function_that_has_committed_blocks_its_key_after_a_drop_a_panic_and_a_stop(bank: Bank) {
         for way in ["drop", "panic", "stop"] {
             let committed = Notify::new();
-            let call = bank.locks.lock(&bank.key).once(DAY).transaction(&bank.db, async |tx| -> Sql<i64> {
+            let call = bank.locks.lock(lockruntime::raw(&bank.key)).once(DAY).transaction(&bank.db, async |tx| -> Sql<i64> {
                 tx.book(&bank.key).await?;
                 tx.run("COMMIT").await?;
                 match way {
@@ -129,7 +131,7 @@ on_each_driver! {
 
     /// The connection dies before the call can write anything more.
     async fn a_function_that_has_committed_blocks_its_key_even_if_its_connection_dies(bank: Bank) {
-        let call = bank.locks.lock(&bank.key).once(DAY).transaction(&bank.db, async |tx| {
+        let call = bank.locks.lock(lockruntime::raw(&bank.key)).once(DAY).transaction(&bank.db, async |tx| {
             tx.book(&bank.key).await?;
             tx.run("COMMIT").await?;
             tx.run("SELECT pg_terminate_backend(pg_backend_pid())").await.map(|()| 0)
@@ -140,7 +142,7 @@ on_each_driver! {
 
     /// sqlx then rolls the whole transaction back, and the credit commits alone. The other drivers stay within the transaction.
     async fn a_savepoint_that_is_dropped_as_it_begins_never_leads_to_two_credits(bank: Bank) {
-        let call = bank.locks.lock(&bank.key).once(DAY).transaction(&bank.db, async |tx| {
+        let call = bank.locks.lock(lockruntime::raw(&bank.key)).once(DAY).transaction(&bank.db, async |tx| {
             tx.book(&format!("{} debit", bank.key)).await?;
             // the savepoint waits behind a step whose row somebody else has
             let step = format!("SELECT pg_advisory_xact_lock(hashtext('{}'))", bank.key);
@@ -173,7 +175,7 @@ on_each_driver! {
         let mut other = bank.admin.begin().await.unwrap();
         sqlx::raw_sql(sqlx::AssertSqlSafe(&*step)).execute(&mut *other).await.unwrap();
         let (db, (tell, lock)) = (bank.pool_of(tests_postgres::ROLE), tokio::sync::oneshot::channel());
-        let call = bank.locks.lock(&bank.key).once(DAY).transaction(&db, async |tx| {
+        let call = bank.locks.lock(lockruntime::raw(&bank.key)).once(DAY).transaction(&db, async |tx| {
             tell.send(lockruntime::current().unwrap()).unwrap();
             tx.book(&bank.key).await?;
             tx.run("COMMIT").await?;
@@ -189,7 +191,7 @@ on_each_driver! {
 
     /// sqlx rolls the whole transaction back here too, but nothing runs after that.
     async fn a_savepoint_that_cannot_begin_is_an_ordinary_err(bank: Bank) {
-        let call = bank.locks.lock(&bank.key).once(DAY).transaction(&bank.db, async |tx| {
+        let call = bank.locks.lock(lockruntime::raw(&bank.key)).once(DAY).transaction(&bank.db, async |tx| {
             tx.book(&bank.key).await?;
             assert!(tx.run("SELECT 1 / 0").await.is_err());
             tx.in_savepoint("SELECT").await.map(|()| 0)
@@ -201,7 +203,7 @@ on_each_driver! {
 
     /// sqlx 0.8 queues a `ROLLBACK` here too, which must not hide the function's own.
     async fn a_savepoint_that_cannot_begin_after_a_rollback_is_no_ordinary_err(bank: Bank) {
-        let call = bank.locks.lock(&bank.key).once(DAY).transaction(&bank.db, async |tx| {
+        let call = bank.locks.lock(lockruntime::raw(&bank.key)).once(DAY).transaction(&bank.db, async |tx| {
             tx.run("ROLLBACK").await?;
             tx.book(&bank.key).await?;
             tx.in_savepoint("SELECT").await.map(|()| 0)
@@ -212,7 +214,7 @@ on_each_driver! {
 
     /// The function has charged, and the restart of the server is why it fails.
     async fn an_err_whose_rollback_is_not_confirmed_leaves_the_mark(bank: Bank) {
-        let once = bank.locks.lock(&bank.key).once(DAY).on_interrupted(OnInterrupted::Refuse);
+        let once = bank.locks.lock(lockruntime::raw(&bank.key)).once(DAY).on_interrupted(OnInterrupted::RefuseAfter(lockruntime::EffectStart::AtStartEffect));
         let fails_with = async |sql: &str| {
             let function = async |tx: &mut Tx<'_>| tx.run(sql).await.map(|()| 0);
             once.clone().transaction(&bank.db, function).await.unwrap().unwrap_err();
@@ -220,7 +222,7 @@ on_each_driver! {
         for code in ["40001", "40P01", "23505"] {
             fails_with(&format!("DO $$ BEGIN RAISE USING ERRCODE = '{code}'; END $$")).await;
         }
-        assert_eq!(bank.locks.interrupted(&bank.key).await.unwrap(), None);
+        assert_eq!(bank.locks.mark_ttl(&bank.key).await.unwrap(), None);
         tests::logs::listen();
         fails_with("SELECT pg_terminate_backend(pg_backend_pid())").await;
         let warnings = tests::logs::warnings_about(&[&format!("key={} ", bank.key)]);
@@ -230,7 +232,7 @@ on_each_driver! {
     }
 
     async fn an_err_after_a_statement_that_still_waits_is_an_ordinary_err(bank: Bank) {
-        let call = bank.locks.lock(&bank.key).once(DAY).transaction(&bank.db, async |tx| {
+        let call = bank.locks.lock(lockruntime::raw(&bank.key)).once(DAY).transaction(&bank.db, async |tx| {
             tx.book(&bank.key).await.unwrap();
             let sleeps = format!("SELECT pg_sleep(1000), '{}'", bank.key);
             let is_sleeping = format!("EXISTS (SELECT FROM pg_stat_activity WHERE wait_event = 'PgSleep' AND query LIKE '%{}%')", bank.key);
@@ -261,7 +263,7 @@ async fn a_function_that_has_committed_and_has_no_rights_any_more_is_not_called_
 #[tokio::test]
 async fn a_function_that_is_stopped_around_an_ended_transaction_is_not_called_safe_to_repeat() {
     let bank = Bank::new();
-    let outer = bank.locks.lock(&bank.key).run(async {
+    let outer = bank.locks.lock(lockruntime::raw(&bank.key)).run(async || {
         let lock = lockruntime::current().unwrap();
         let inner = lock.transaction(&bank.db, async |tx| -> Sql<()> {
             tx.book(&bank.key).await?;

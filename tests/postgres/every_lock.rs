@@ -76,7 +76,7 @@ impl Deposit {
         match kind {
             "plain" => Arc::clone(&self).plain().await,
             "inner run_to_end" => locks.run_to_end(Arc::clone(&self).plain()).await,
-            "two keys" => locks.lock_all(["a", "b"]).run(work).await.unwrap(),
+            "two keys" => locks.lock_all(["a", "b"]).run(|| work).await.unwrap(),
             "guard" => {
                 let _guard = locks.lock("a").acquire().await.unwrap();
                 work.await
@@ -154,7 +154,7 @@ async fn a_plain_lock_changes_no_error_of_a_later_call() {
         let _holder = locks.lock("busy").acquire().await.unwrap();
         let layer = RunToEnd::new(locks.clone());
         let handler = async move {
-            locks.lock("first").run(async {}).await.unwrap();
+            locks.lock("first").run(async || {}).await.unwrap();
             let busy = locks.lock("busy").try_acquire().await;
             assert!(matches!(busy, Err(LockError::Busy { inner: false, .. })));
             locks.shutdown(timing::timeout()).now_or_never();
@@ -175,7 +175,7 @@ async fn max_hold_frees_the_key_of_a_hung_handler_without_a_client() {
         let own = locks.clone();
         let (start, started) = tokio::sync::oneshot::channel();
         let handler = async move {
-            let hangs = async {
+            let hangs = async || {
                 start.send(()).unwrap();
                 std::future::pending::<()>().await;
             };
@@ -187,7 +187,7 @@ async fn max_hold_frees_the_key_of_a_hung_handler_without_a_client() {
         };
         let layer = RunToEnd::new(locks.clone());
         disconnect(request(framework, layer, handler), started).await;
-        timing::soon("the key is free", locks.lock("a").run(async {}))
+        timing::soon("the key is free", locks.lock("a").run(async || {}))
             .await
             .unwrap();
     }

@@ -47,7 +47,7 @@ everywhere! {
         assert!(bank.events("evicted") > 0);
         let warnings = logs::warnings_about(&[&bank.key]);
         assert!(warnings.concat().contains("terminated the connection"), "{warnings:?}");
-        assert!(open.end().await.unwrap_err().is_retryable());
+        assert!(open.end().await.unwrap_err().is_safe_to_retry());
         assert_eq!(bank.receipts().await, [receipt]);
     }
 
@@ -56,7 +56,7 @@ everywhere! {
         let open = bank.open(&old, ROLE).await;
         let db = bank.db.database().evict(false);
         let locks = [bank.forgetful(), bank.forgetful()];
-        let [queues, rejects] = locks.each_ref().map(|locks| locks.lock(&bank.key).lease(timing::lease()));
+        let [queues, rejects] = locks.each_ref().map(|locks| locks.lock(lockruntime::raw(&bank.key)).lease(timing::lease()));
         let queues = queues.wait(timing::lease() / 2).acquire().await.unwrap();
         let rejects = rejects.try_acquire().await.unwrap();
         let pay = async |tx: &mut Tx<'_>| tx.book(&bank.key).await;
@@ -67,10 +67,10 @@ everywhere! {
     }
 
     async fn a_holder_that_has_lost_its_lock_evicts_nobody(bank: Bank) {
-        let old = bank.locks.lock(&bank.key).lease(timing::lease()).acquire().await.unwrap();
+        let old = bank.locks.lock(lockruntime::raw(&bank.key)).lease(timing::lease()).acquire().await.unwrap();
         let new = bank.successor(timing::long_lease()).await;
         let open = bank.open(&new, ROLE).await;
-        _ = bank.locks.evict(&bank.key, old.owner_token()).await.unwrap();
+        _ = bank.locks.evict(lockruntime::raw(&bank.key), old.owner_token()).await.unwrap();
         assert!(bank.pay(&old).await.unwrap_err().is_lost());
         assert_eq!(vec![open.end().await.unwrap()], bank.receipts().await);
     }
@@ -79,7 +79,7 @@ everywhere! {
         let old = bank.guard().await;
         let open = bank.open(&old, STRANGER).await;
         let error = bank.pay(&bank.successor(timing::lease()).await).await.unwrap_err();
-        assert!(matches!(error, LockError::Permission { .. }), "{error}");
+        assert!(matches!(&error, LockError::Backend { source, .. } if source.kind() == lockruntime::BackendErrorKind::Permission), "{error}");
         assert!(format!("{error:#}").contains("GRANT pg_signal_backend TO \"app\""), "{error}");
         assert_eq!(vec![open.end().await.unwrap()], bank.receipts().await);
     }
@@ -103,7 +103,7 @@ everywhere! {
 
     async fn transactions_of_different_keys_do_not_conflict(bank: Bank) {
         let other = format!("{}:other", bank.key);
-        let (one, other) = (bank.guard().await, bank.locks.lock(&other).acquire().await.unwrap());
+        let (one, other) = (bank.guard().await, bank.locks.lock(lockruntime::raw(&other)).acquire().await.unwrap());
         // with new rows, and with rows that exist
         for _ in 0..2 {
             for open in [bank.open(&one, ROLE).await, bank.open(&other, ROLE).await] {
@@ -117,7 +117,9 @@ everywhere! {
 /// The test's key, as the second of two.
 async fn both(bank: &Bank) -> LockGuard {
     let first = format!("{}:first", bank.key);
-    let keys = bank.locks.lock_all([&*first, &*bank.key]);
+    let keys = bank
+        .locks
+        .lock_all([&*first, &*bank.key].map(lockruntime::raw));
     keys.acquire().await.unwrap()
 }
 
@@ -196,7 +198,7 @@ async fn evictions_and_failures_are_counted_by_template() {
     let managers = [bank.forgetful(), bank.forgetful()];
     let [old, new] = managers
         .each_ref()
-        .map(|locks| locks.lock(&bank.key).template("counted"));
+        .map(|locks| locks.lock(lockruntime::raw(&bank.key).template("counted")));
     let old = old.acquire().await.unwrap();
     let open = bank.open(&old, ROLE).await;
     bank.pay(&new.lease(timing::lease()).acquire().await.unwrap())
@@ -225,7 +227,10 @@ async fn calls_that_give_up_early_add_up_their_time_until_one_evicts() {
     let last = timing::soon("a call gets past the gate", async {
         loop {
             let locks = bank.forgetful();
-            let call = locks.lock(&bank.key).lease(lease).max_hold(lease / 6);
+            let call = locks
+                .lock(lockruntime::raw(&bank.key))
+                .lease(lease)
+                .max_hold(lease / 6);
             match call.transaction(&bank.db, async |_| Sql::Ok(())).await {
                 // its function never began, so it isn't half done
                 Err(LockError::WaitTimedOut { .. }) if bank.events("evicted") == 0 => {}
@@ -253,7 +258,7 @@ async fn a_limit_that_ends_before_the_function_begins_is_a_wait_at_any_moment() 
     let (locks, db) = (bank.forgetful(), bank.db.database().evict(false));
     for micros in 1..=400 {
         let call = locks
-            .lock(&bank.key)
+            .lock(lockruntime::raw(&bank.key))
             .max_hold(Duration::from_micros(micros));
         let ended = call.transaction(&db, async |_| Sql::Ok(())).await;
         let waited = matches!(ended, Err(LockError::WaitTimedOut { .. }));

@@ -164,7 +164,7 @@ async fn a_holder_with_transaction_is_shown_beside_its_lock() {
     let (bank, redis) = (bank("shown_beside", false).await, RedisServer::start());
     let locks = bank.manager(&redis.url());
     let guard = locks
-        .lock(&bank.key)
+        .lock(lockruntime::raw(&bank.key))
         .lease(DAY / 24)
         .acquire()
         .await
@@ -465,12 +465,12 @@ async fn a_committed_claim_of_either_kind_is_not_called_a_success() {
     let bank = Bank::new();
     let (locks, with_within) = (bank.without_storage(), format!("{}-within", bank.key));
     let (mut tx, _) = begin(&bank, "payments").await;
-    let once = locks.lock(&with_within).once(DAY);
+    let once = locks.lock(lockruntime::raw(&with_within)).once(DAY);
     drop(once.claim_within::<i64, _>(&mut tx).await.unwrap());
     tx.commit().await.unwrap();
     for ending in ["COMMIT", "ROLLBACK"] {
         let key = format!("{}-{ending}", bank.key);
-        let once = bank.locks.lock(&key).once(DAY);
+        let once = bank.locks.lock(lockruntime::raw(&key)).once(DAY);
         let ended = once.transaction(&bank.db, async |tx| {
             tx.run(ending).await.map_err(Failure::from)
         });

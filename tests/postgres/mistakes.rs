@@ -23,7 +23,7 @@ async fn within_and_transaction_log_each_mistake_once() {
     let bank = Bank::new();
     for id in 0..5 {
         let key = format!("mistaken:{id}");
-        let once = bank.locks.lock(&key).once(DAY);
+        let once = bank.locks.lock(lockruntime::raw(&key)).once(DAY);
         let stored = once.transaction(&bank.admin, async |_| Ok::<_, ()>("text".to_owned()));
         stored.await.unwrap().unwrap();
 
@@ -66,7 +66,7 @@ async fn a_failed_transaction_only_counts_for_the_alert_if_the_database_is_to_bl
         within(&bank, &mut stale, 1)
             .await
             .unwrap_err()
-            .is_retryable()
+            .is_safe_to_retry()
     );
     stale.rollback().await.unwrap();
     transaction(&bank, 2, "SELECT 1 / 0").await.unwrap_err();

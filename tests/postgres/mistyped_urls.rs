@@ -127,7 +127,7 @@ async fn use_mistyped_urls() {
         let (outcome, shown) = match builder.build() {
             Err(error) => (0, describe(&error)),
             Ok(locks) => match locks
-                .lock(&rand::random::<u64>().to_string())
+                .lock(lockruntime::raw(&rand::random::<u64>().to_string()))
                 .try_acquire()
                 .await
             {
@@ -211,7 +211,7 @@ async fn a_lookalike_of_a_password_is_hidden_and_a_database_with_such_a_name_sti
     let locks = tests::server::named_builder(&format!("{postgres}/shop&auth:1"))
         .build()
         .unwrap();
-    locks.lock("lookalike").run(async {}).await.unwrap();
+    locks.lock("lookalike").run(async || {}).await.unwrap();
 }
 
 #[tokio::test]
@@ -277,7 +277,7 @@ async fn passwords_options_paths_and_unused_values_may_contain_a_password_parame
             .environment("prod")
             .build()
             .unwrap();
-        let outcome = locks.lock("anything").run(async {}).await;
+        let outcome = locks.lock("anything").run(async || {}).await;
         outcome.unwrap_or_else(|error| panic!("{url}: {error}"));
     }
     let later = folder.path().join("later.sock");

@@ -6,6 +6,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use lockruntime::transaction::AsDatabase;
 use lockruntime::{LockError, LockManager, Redact};
+use tests::lookups::Lookups;
 use tests::timing;
 use tests_postgres::{Fault, ROLE, Tx};
 use tokio::sync::oneshot;
@@ -13,7 +14,7 @@ use tokio::sync::oneshot;
 use crate::bank::{Bank, DAY, Failure, Sql, pay, request};
 
 async fn until_marked(bank: &Bank) {
-    let is_marked = || async { bank.locks.interrupted(&bank.key).await.unwrap().is_some() };
+    let is_marked = || async { bank.locks.mark_ttl(&bank.key).await.unwrap().is_some() };
     timing::until_async("the attempt has left its mark", is_marked).await;
 }
 
@@ -25,7 +26,7 @@ everywhere! {
         assert!(all.iter().all(|done| receipts == [done.value]), "{all:?}");
         assert_eq!(all.iter().filter(|done| done.replayed).count(), 19);
         assert_eq!(bank.events("replayed"), 19);
-        assert_eq!(bank.locks.stored_result(&bank.key).await.unwrap(), None, "the database has the only copy");
+        assert_eq!(bank.locks.result_ttl(&bank.key).await.unwrap(), None, "the database has the only copy");
     }
 
     async fn holders_that_overlap_pay_once(bank: Bank) {
@@ -40,7 +41,7 @@ everywhere! {
         let old = bank.guard().await;
         let locks = bank.forgetful();
         let briefly = async || {
-            let once = locks.lock(&bank.key).once(Duration::from_millis(1)).on_interrupted(lockruntime::OnInterrupted::Run);
+            let once = locks.lock(lockruntime::raw(&bank.key)).once(Duration::from_millis(1)).on_interrupted(lockruntime::OnInterrupted::Run);
             let done = once.transaction(&bank.db, async |tx| tx.book(&bank.key).await).await;
             let row = format!("lockruntime.commits WHERE key = '{}'", bank.record());
             bank.until(&format!("result_until < now() FROM {row}")).await;
@@ -62,7 +63,7 @@ everywhere! {
         until_marked(&bank).await;
         let done = request(&bank, &bank.locks, &bank.db).await.unwrap();
         assert_eq!((bank.receipts().await, done.replayed), (vec![done.value], true));
-        assert_eq!(bank.locks.interrupted(&bank.key).await.unwrap(), None);
+        assert_eq!(bank.locks.mark_ttl(&bank.key).await.unwrap(), None);
     }
 
     async fn an_unknown_commit_returns_the_result_that_is_stored(bank: Bank) {
@@ -82,7 +83,7 @@ everywhere! {
         let (proxy, db) = bank.breaking(Fault::ReplyLost).await;
         proxy.hold(true);
         let (tell, lock) = oneshot::channel();
-        let call = bank.locks.lock(&bank.key).once(DAY).transaction(&db, async |tx| {
+        let call = bank.locks.lock(lockruntime::raw(&bank.key)).once(DAY).transaction(&db, async |tx| {
             tell.send(lockruntime::current().unwrap()).unwrap();
             tx.book(&bank.key).await
         });
@@ -96,7 +97,7 @@ everywhere! {
 
     async fn a_call_that_loses_its_lock_earlier_rolls_back(bank: Bank) {
         let (tell, lock) = oneshot::channel();
-        let call = bank.locks.lock(&bank.key).once(DAY).transaction(&bank.db, async |tx| {
+        let call = bank.locks.lock(lockruntime::raw(&bank.key)).once(DAY).transaction(&bank.db, async |tx| {
             tx.book(&bank.key).await?;
             tell.send(lockruntime::current().unwrap()).unwrap();
             pending::<Sql<()>>().await
@@ -111,10 +112,10 @@ everywhere! {
     async fn only_the_keys_of_the_outer_call_are_protected_until_the_commit(bank: Bank) {
         let [named, inner] = ["named", "inner"].map(|name| format!("{}:{name}", bank.key));
         let others = bank.locks.clone();
-        let outer = bank.locks.lock_all([&*bank.key, &*named]).transaction(&bank.db, async |tx| {
+        let outer = bank.locks.lock_all([&*bank.key, &*named].map(lockruntime::raw)).transaction(&bank.db, async |tx| {
             for (key, is_held) in [(&named, true), (&inner, false)] {
-                bank.locks.lock(key).run(tx.book(&bank.key)).await??;
-                assert_eq!(others.snapshot(key).await?.held.is_some(), is_held);
+                bank.locks.lock(lockruntime::raw(key)).run(|| tx.book(&bank.key)).await??;
+                assert_eq!(others.snapshot(lockruntime::raw(key)).await?.held.is_some(), is_held);
                 let Err(Failure::Lock(error)) = pay(&bank.locks, &bank.db, key).await else {
                     panic!("a transaction has begun inside another one");
                 };
@@ -130,7 +131,7 @@ everywhere! {
 #[tokio::test]
 async fn err_stores_nothing_and_leaves_no_mark() {
     let bank = Bank::new();
-    let once = bank.locks.lock(&bank.key).once(DAY);
+    let once = bank.locks.lock(lockruntime::raw(&bank.key)).once(DAY);
     let declined = once.transaction(&bank.db, async |tx| {
         tx.book(&bank.key).await?;
         Err::<i64, _>(Failure::Declined)
@@ -171,7 +172,7 @@ async fn a_commit_that_fails_leaves_the_mark() {
     bank.assert_closed().await;
     let told = bank
         .locks
-        .lock(&bank.key)
+        .lock(lockruntime::raw(&bank.key))
         .once(DAY)
         .transaction(&db, async |_| {
             Ok::<_, ()>(lockruntime::current().unwrap().was_interrupted())
@@ -198,14 +199,21 @@ async fn a_transaction_that_cannot_begin_leaves_no_mark() {
 async fn calls_that_wait_get_the_result_of_a_function_that_outlasts_once() {
     let bank = Bank::new();
     let function = async |tx: &mut Tx<'_>| {
-        let all_wait =
-            || async { bank.locks.snapshot(&bank.key).await.unwrap().waiting.len() == 3 };
+        let all_wait = || async {
+            bank.locks
+                .snapshot(lockruntime::raw(&bank.key))
+                .await
+                .unwrap()
+                .waiting
+                .len()
+                == 3
+        };
         timing::until_async("the others wait", all_wait).await;
         tx.book(&bank.key).await
     };
     let once = bank
         .locks
-        .lock(&bank.key)
+        .lock(lockruntime::raw(&bank.key))
         .once(Duration::from_millis(1))
         .on_interrupted(lockruntime::OnInterrupted::Run);
     let all = join_all((0..4).map(|_| once.clone().transaction(&bank.db, function))).await;
@@ -217,7 +225,7 @@ async fn calls_that_wait_get_the_result_of_a_function_that_outlasts_once() {
 async fn a_value_that_is_too_large_commits_and_is_not_paid_again() {
     let bank = Bank::new();
     let large = async |tx: &mut Tx<'_>| tx.book(&bank.key).await.map(|_| "x".repeat(300_000));
-    let once = bank.locks.lock(&bank.key).once(DAY * 365);
+    let once = bank.locks.lock(lockruntime::raw(&bank.key)).once(DAY * 365);
     once.clone()
         .transaction(&bank.db, large)
         .await
@@ -241,7 +249,7 @@ async fn an_error_about_a_stored_result_redacts_its_key() {
     let locks = builder.redact(Redact::VALUES).build().unwrap();
     let key = "export:a@example.com";
     for error in [
-        locks.stored_result_in(&db, key).await.unwrap_err(),
+        locks.result_ttl_in(&db, key).await.unwrap_err(),
         locks.forget_result_in(&db, key).await.unwrap_err(),
     ] {
         assert_eq!(error.key(), key);
@@ -255,17 +263,25 @@ async fn a_forgotten_result_runs_again_and_old_holders_stay_fenced() {
     let bank = Bank::new();
     let (old, locks, key) = (bank.guard().await, bank.forgetful(), &bank.key);
     let first = pay(&locks, &bank.db, key).await.unwrap();
-    let kept = locks
-        .stored_result_in(&bank.db, key)
-        .await
-        .unwrap()
-        .unwrap();
+    let kept = locks.result_ttl_in(&bank.db, key).await.unwrap().unwrap();
     assert!(
         DAY - timing::timeout() < kept && kept <= DAY + Duration::from_secs(1),
         "{kept:?}"
     );
-    assert!(locks.forget_result_in(&bank.db, key).await.unwrap());
-    assert!(!locks.forget_result_in(&bank.db, key).await.unwrap());
+    assert_eq!(
+        locks
+            .forget_result_in(&bank.db, lockruntime::raw(key))
+            .await
+            .unwrap(),
+        lockruntime::Forgotten::Deleted
+    );
+    assert_eq!(
+        locks
+            .forget_result_in(&bank.db, lockruntime::raw(key))
+            .await
+            .unwrap(),
+        lockruntime::Forgotten::Missing
+    );
     assert!(bank.pay(&old).await.unwrap_err().is_lost());
     let second = pay(&locks, &bank.db, key).await.unwrap();
     assert_eq!(bank.receipts().await, [first, second]);

@@ -111,7 +111,7 @@ everywhere! {
         });
         let error = careless.await.unwrap_err();
         assert_eq!(kind(&error), Some(BackendErrorKind::Protocol));
-        assert!(format!("{error:#}").contains("savepoint") && !error.is_retryable(), "{error}");
+        assert!(format!("{error:#}").contains("savepoint") && !error.is_safe_to_retry(), "{error}");
         bank.assert_closed().await;
         assert_eq!((bank.receipts().await, bank.events("failed")), (vec![], 1));
     }
@@ -132,7 +132,7 @@ everywhere! {
 
     async fn a_transaction_inside_a_transaction_is_refused(bank: Bank) {
         let (guard, other) = (bank.guard().await, format!("{}:other", bank.key));
-        let other = bank.locks.lock(&other).acquire().await.unwrap();
+        let other = bank.locks.lock(lockruntime::raw(&other)).acquire().await.unwrap();
         let outer = guard.transaction(&bank.db, async |tx| {
             for lock in [&guard, &other] {
                 let error = bank.pay(lock).await.unwrap_err();
@@ -241,7 +241,12 @@ async fn a_serialization_failure_is_retryable_and_the_function_is_not_run_again(
     .await;
     let (both, runs) = (tokio::sync::Barrier::new(2), std::sync::Mutex::new(0));
     let skew = async |reads: &str, writes: &str| {
-        let guard = bank.locks.lock(writes).acquire().await.unwrap();
+        let guard = bank
+            .locks
+            .lock(lockruntime::raw(writes))
+            .acquire()
+            .await
+            .unwrap();
         let function = async |tx: &mut Tx<'_>| {
             *runs.lock().unwrap() += 1;
             tx.run(&format!(
@@ -264,14 +269,14 @@ async fn a_serialization_failure_is_retryable_and_the_function_is_not_run_again(
         .collect();
     assert_eq!(errors.len(), 1, "{errors:?}");
     assert_eq!(kind(&errors[0]), Some(BackendErrorKind::NotReady));
-    assert!(errors[0].is_retryable());
+    assert!(errors[0].is_safe_to_retry());
     assert_eq!(*runs.lock().unwrap(), 2);
 }
 
 #[tokio::test]
 async fn a_shared_lock_has_no_transaction() {
     let bank = Bank::new();
-    let request = bank.locks.lock(&bank.key);
+    let request = bank.locks.lock(lockruntime::raw(&bank.key));
     for request in [request.clone().permits(2), request.clone().read()] {
         let guard = request.acquire().await.unwrap();
         let error = bank.pay(&guard).await.unwrap_err();
@@ -295,7 +300,12 @@ async fn every_key_is_text_and_not_sql() {
         "ação 💸",
         &long,
     ] {
-        let guard = bank.locks.lock(key).acquire().await.unwrap();
+        let guard = bank
+            .locks
+            .lock(lockruntime::raw(key))
+            .acquire()
+            .await
+            .unwrap();
         bank.pay(&guard).await.unwrap();
         let row = "SELECT count(*) FROM lockruntime.commits WHERE key = $1 AND id = sha256(convert_to($1, 'UTF8'))";
         let row =

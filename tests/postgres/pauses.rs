@@ -18,7 +18,7 @@ async fn a_process_that_pauses_in_a_statement_of_the_library_leaves_no_transacti
         db.run("SELECT").await.unwrap();
         steps.plan(Some((step, Break::ReplyHeld)));
         tokio::select! {
-            forgot = bank.locks.forget_result_in(&db, &bank.key) => return assert!(forgot.unwrap() && step > 1),
+            forgot = bank.locks.forget_result_in(&db, lockruntime::raw(&bank.key)) => return assert!(forgot.unwrap() == lockruntime::Forgotten::Deleted && step > 1),
             () = async {
                 steps.struck().await;
                 bank.until(&format!("NOT EXISTS (SELECT FROM {sessions} AND state = 'active')")).await;

@@ -255,7 +255,7 @@ on_each_driver! {
         let ways = [Way::Ok, Way::Err, Way::Panic, Way::Drop];
         for (what, way) in operations(bank.kind).iter().flat_map(|what| ways.map(|way| (what, way))) {
             let (case, waits) = (format!("{what}, {way:?}"), Notify::new());
-            let (request, key) = (bank.locks.lock(&bank.key), format!("{} {case}", bank.key));
+            let (request, key) = (bank.locks.lock(lockruntime::raw(&bank.key)), format!("{} {case}", bank.key));
             let prepares = request.clone().transaction(&bank.db, async |tx| {
                 prepare_a_statement(tx).await;
                 Ok::<_, ()>(())
@@ -278,7 +278,7 @@ on_each_driver! {
     async fn an_ordinary_err_keeps_its_connection(bank: Bank) {
         let mut processes = Vec::new();
         for sql in ["SELECT", FAILS, "SELECT"] {
-            let call = bank.locks.lock(&bank.key).transaction(&bank.db, async |tx| {
+            let call = bank.locks.lock(lockruntime::raw(&bank.key)).transaction(&bank.db, async |tx| {
                 let process = tx.value("pg_backend_pid()").await.unwrap();
                 drop(tx.run(sql).await);
                 Err::<(), _>(process)
@@ -303,7 +303,10 @@ async fn a_call_gives_up_a_silent_connection_of_the_pool() {
     db.run("SELECT").await.unwrap();
     // the pool checks the connection before it hands it out
     steps.plan(Some((1, Break::RequestHeld)));
-    let request = bank.locks.lock(&bank.key).lease(timing::lease());
+    let request = bank
+        .locks
+        .lock(lockruntime::raw(&bank.key))
+        .lease(timing::lease());
     let call = request.transaction(&db, async |tx| tx.book(&bank.key).await);
     let receipt = timing::soon("it takes a new connection", call).await;
     assert!(steps.go_on());
@@ -317,7 +320,10 @@ async fn a_call_ends_if_the_pool_never_gets_a_connection() {
     let bank = Bank::new();
     let call = async |kind: Kind| {
         let (db, key) = (kind.pool(&silent, 1), format!("{}:{kind:?}", bank.key));
-        let request = bank.locks.lock(&key).lease(timing::lease());
+        let request = bank
+            .locks
+            .lock(lockruntime::raw(&key))
+            .lease(timing::lease());
         let ended = request.transaction(&db, async |_| Ok::<_, ()>(())).await;
         let is_timeout = matches!(&ended, Err(LockError::Backend { source, .. }) if source.kind() == BackendErrorKind::Timeout);
         assert!(is_timeout, "{ended:?}");
@@ -330,7 +336,10 @@ async fn a_call_ends_if_the_pool_never_gets_a_connection() {
 async fn a_call_outwaits_a_busy_pool() {
     let bank = Bank::on(Kind::DieselDeadpool, "read_committed", false);
     let busy = Any::acquire(&bank.db).await.unwrap();
-    let request = bank.locks.lock(&bank.key).lease(timing::lease());
+    let request = bank
+        .locks
+        .lock(lockruntime::raw(&bank.key))
+        .lease(timing::lease());
     let call = request.transaction(&bank.db, async |tx| tx.book(&bank.key).await);
     let (receipt, ()) = tokio::join!(call, async {
         // longer than a call waits for two silent connections

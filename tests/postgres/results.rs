@@ -9,6 +9,7 @@ use lockruntime::{LockError, LockManager, OnInterrupted, ResultLookup};
 use serde_json::{Value, json};
 use tests::fault::Proxy;
 use tests::lockctl::lockctl;
+use tests::lookups::Lookups;
 use tests::postgres::{DATABASE, PostgresServer};
 use tests::{RedisServer, timing};
 use tests_postgres::{ROLE, Tx};
@@ -26,20 +27,20 @@ fn value_of(lookup: Result<ResultLookup<i64>, LockError>) -> i64 {
 on_each_driver! {
     async fn concurrent_updates_of_a_committed_result_are_all_applied(bank: Bank) {
         let locks = bank.without_storage();
-        let missing = locks.result_in::<i64, _>(&bank.db, &bank.key).await;
+        let missing = locks.result_in::<i64, _>(&bank.db, lockruntime::raw(&bank.key)).await;
         assert!(matches!(missing, Ok(ResultLookup::Missing)), "{missing:?}");
         let receipt = pay(&bank.locks, &bank.db, &bank.key).await.unwrap();
-        let before = locks.stored_result_in(&bank.db, &bank.key).await.unwrap();
+        let before = locks.result_ttl_in(&bank.db, &bank.key).await.unwrap();
 
         let db = bank.pool(&bank.url(ROLE), 2);
-        let add = |_| locks.update_result_in(&db, &bank.key, |number: &mut i64| *number += 1);
+        let add = |_| locks.update_result_in(&db, lockruntime::raw(&bank.key), |number: &mut i64| *number += 1);
         for updated in join_all((0..4).map(add)).await {
             value_of(updated);
         }
-        assert_eq!(value_of(locks.result_in(&bank.db, &bank.key).await), receipt + 4);
+        assert_eq!(value_of(locks.result_in(&bank.db, lockruntime::raw(&bank.key)).await), receipt + 4);
         assert_eq!(pay(&bank.locks, &bank.db, &bank.key).await.unwrap(), receipt + 4);
         assert_eq!(bank.receipts().await, [receipt]);
-        let after = locks.stored_result_in(&bank.db, &bank.key).await.unwrap();
+        let after = locks.result_ttl_in(&bank.db, &bank.key).await.unwrap();
         assert!((Some(DAY / 2)..=before).contains(&after));
         bank.assert_closed().await;
     }
@@ -50,12 +51,25 @@ async fn an_update_changes_the_backends_copy_too_and_fails_while_a_holder_could_
     let bank = Bank::at("serializable", true);
     let db = bank.db.database().copy_results(true);
     pay(&bank.locks, &db, &bank.key).await.unwrap();
-    let erase = || (bank.locks).update_result_in(&db, &bank.key, |number: &mut i64| *number = 0);
+    let erase = || {
+        (bank.locks).update_result_in(&db, lockruntime::raw(&bank.key), |number: &mut i64| {
+            *number = 0
+        })
+    };
     value_of(erase().await);
-    assert_eq!(value_of(bank.locks.result(&bank.key).await), 0);
+    assert_eq!(
+        value_of(bank.locks.result(lockruntime::raw(&bank.key)).await),
+        0
+    );
     assert_eq!(pay(&bank.forgetful(), &db, &bank.key).await.unwrap(), 0);
 
-    bank.locks.forget_result(&bank.key).await.unwrap();
+    assert_eq!(
+        bank.locks
+            .forget_result(lockruntime::raw(&bank.key))
+            .await
+            .unwrap(),
+        lockruntime::Forgotten::Deleted
+    );
     let _guard = bank.guard().await;
     assert!(erase().await.unwrap_err().is_busy());
 }
@@ -65,7 +79,7 @@ on_each_driver! {
         let guard = bank.guard().await;
         let open = bank.open(&guard, ROLE).await;
         let locks = bank.without_storage();
-        let update = || locks.update_result_in(&bank.db, &bank.key, |_: &mut i64| ());
+        let update = || locks.update_result_in(&bank.db, lockruntime::raw(&bank.key), |_: &mut i64| ());
         assert_matches!(update().await, Err(LockError::Busy { .. }));
         open.end().await.unwrap();
         assert_matches!(update().await, Ok(ResultLookup::Missing));
@@ -82,7 +96,7 @@ async fn an_update_waits_for_the_commit_of_a_keys_first_result() {
         "EXISTS (SELECT FROM pg_stat_activity WHERE pid <> pg_backend_pid() AND application_name = '{}')",
         bank.key
     );
-    let once = bank.locks.lock(&bank.key).once(DAY);
+    let once = bank.locks.lock(lockruntime::raw(&bank.key)).once(DAY);
     let payment = once.transaction(&db, async |_| {
         is_running.send(()).unwrap();
         bank.until(&has_looked).await;
@@ -96,13 +110,18 @@ async fn an_update_waits_for_the_commit_of_a_keys_first_result() {
             1,
         );
         locks
-            .update_result_in(&db, &bank.key, |number: &mut i64| *number = 0)
+            .update_result_in(&db, lockruntime::raw(&bank.key), |number: &mut i64| {
+                *number = 0
+            })
             .await
     };
     let (paid, updated) = tokio::join!(payment, update);
     assert_eq!(paid.unwrap().unwrap().value, 7);
     assert_eq!(value_of(updated), 0);
-    assert_eq!(value_of(locks.result_in(&bank.db, &bank.key).await), 0);
+    assert_eq!(
+        value_of(locks.result_in(&bank.db, lockruntime::raw(&bank.key)).await),
+        0
+    );
 }
 
 #[tokio::test]
@@ -139,15 +158,20 @@ async fn a_payment_between_the_reads_of_the_database_and_the_backend_is_read_and
         let lookup = async {
             if updates {
                 let erase = |number: &mut i64| *number = 0;
-                reader.update_result_in(&bank.db, &key, erase).await
+                reader
+                    .update_result_in(&bank.db, lockruntime::raw(&key), erase)
+                    .await
             } else {
-                reader.result_in(&bank.db, &key).await
+                reader.result_in(&bank.db, lockruntime::raw(&key)).await
             }
         };
         let (receipt, lookup) = tokio::join!(payment, lookup);
         let expected = if updates { 0 } else { receipt };
         assert_eq!(value_of(lookup), expected);
-        assert_eq!(value_of(payer.result_in(&bank.db, &key).await), expected);
+        assert_eq!(
+            value_of(payer.result_in(&bank.db, lockruntime::raw(&key)).await),
+            expected
+        );
     }
 }
 
@@ -173,13 +197,13 @@ async fn an_update_that_row_level_security_ignores_is_an_error() {
 #[tokio::test]
 async fn an_update_is_busy_while_an_outer_function_can_still_store_the_committed_value() {
     let bank = Bank::new();
-    let once = bank.locks.lock(&bank.key).once(DAY);
-    let outer = once.on_interrupted(OnInterrupted::Run).run(async {
+    let once = bank.locks.lock(lockruntime::raw(&bank.key)).once(DAY);
+    let outer = once.on_interrupted(OnInterrupted::Run).run(async || {
         let receipt = pay(&bank.forgetful(), &bank.db, &bank.key).await.unwrap();
         let erase = |number: &mut i64| *number = 0;
         let updated = bank
             .locks
-            .update_result_in(&bank.db, &bank.key, erase)
+            .update_result_in(&bank.db, lockruntime::raw(&bank.key), erase)
             .await;
         assert_matches!(updated, Err(LockError::Busy { .. }));
         Ok::<_, ()>(receipt)
@@ -201,7 +225,7 @@ async fn an_update_through_value_keeps_the_order_of_a_committed_result() {
     let erase = |receipt: &mut Value| receipt["email"] = Value::Null;
     let updated = bank
         .locks
-        .update_result_in(&bank.db, &bank.key, erase)
+        .update_result_in(&bank.db, lockruntime::raw(&bank.key), erase)
         .await;
     assert!(matches!(updated, Ok(ResultLookup::Found(_))), "{updated:?}");
     let erased = format!("lockruntime.commits {row} AND result = {}", result("null"));
@@ -219,8 +243,10 @@ async fn a_claim_is_neither_a_result_nor_nothing_and_stays_as_it_is() {
     ))
     .await;
     for lookup in [
-        locks.result_in::<i64, _>(&bank.db, &bank.key).await,
-        (locks.update_result_in(&bank.db, &bank.key, |_| panic!())).await,
+        locks
+            .result_in::<i64, _>(&bank.db, lockruntime::raw(&bank.key))
+            .await,
+        (locks.update_result_in(&bank.db, lockruntime::raw(&bank.key), |_| panic!())).await,
     ] {
         assert!(matches!(lookup, Ok(ResultLookup::Claimed)), "{lookup:?}");
     }
@@ -236,7 +262,9 @@ async fn an_update_does_not_bring_back_a_committed_result_that_ends_meanwhile() 
         let line = ["forget", &bank.key, "--database", &url];
         assert_eq!(lockctl("none://?app=app&env=prod", &line).code, 0);
     };
-    let updated = locks.update_result_in(&bank.db, &bank.key, forget).await;
+    let updated = locks
+        .update_result_in(&bank.db, lockruntime::raw(&bank.key), forget)
+        .await;
     assert!(matches!(updated, Ok(ResultLookup::Missing)), "{updated:?}");
 }
 
@@ -257,7 +285,7 @@ async fn lockctl_lists_the_databases_results_and_claims_over_many_pages() {
     let large = "x".repeat(250_000);
     for number in 0..6 {
         let key = format!("large:{number}");
-        let once = bank.locks.lock(&key).once(DAY);
+        let once = bank.locks.lock(lockruntime::raw(&key)).once(DAY);
         let store = async |_: &mut Tx<'_>| Ok::<_, ()>(large.clone());
         once.transaction(&bank.db, store).await.unwrap().unwrap();
     }

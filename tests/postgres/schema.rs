@@ -45,7 +45,7 @@ async fn a_missing_schema_or_right_is_an_error_whose_command_helps() {
             format!("{error:#}").contains("`lockctl schema | psql"),
             "{error}"
         );
-        assert!(!error.is_retryable());
+        assert!(!error.is_safe_to_retry());
     };
     assert_no_schema(refusal(&bank, &bank.db).await);
     let error = migrate(&bank.db).await.unwrap_err();
@@ -70,7 +70,7 @@ async fn a_missing_schema_or_right_is_an_error_whose_command_helps() {
             .await;
         let error = refusal(&bank, &db).await;
         assert!(
-            matches!(error, LockError::Permission { .. }),
+            matches!(&error, LockError::Backend { source, .. } if source.kind() == lockruntime::BackendErrorKind::Permission),
             "{right}: {error}"
         );
         bank.sql(format!("{error:#}").split_once("run: ").unwrap().1)

@@ -22,7 +22,7 @@ async fn number(admin: &PgPool, expression: &str) -> i64 {
 
 /// Drops a call while its function sleeps, after `first`. Returns when the call's connection is closed.
 async fn drop_in_a_sleep(bank: &Bank, admin: &PgPool, db: &Pool, key: &str, first: &str) {
-    let once = bank.locks.lock(key).once(DAY);
+    let once = bank.locks.lock(lockruntime::raw(key)).once(DAY);
     let call = once.transaction(db, async |tx| {
         tx.run(first).await?;
         tx.run("SELECT pg_sleep(1)").await?;
@@ -51,16 +51,22 @@ async fn no_call_has_a_statement_of_its_own_in_the_statistics() {
         for _ in 0..2 {
             pay(&locks, &db, &keys[0]).await.unwrap();
         }
-        let several = || locks.lock_all(keys.iter().map(String::as_str));
+        let several = || locks.lock_all(keys.iter().map(lockruntime::raw));
         for sql in ["SELECT", "SELECT 1 / 0"] {
             let call = several().transaction(&db, async |tx| tx.run(sql).await);
             drop(call.await.unwrap());
         }
         drop_in_a_sleep(&bank, &admin, &db, &keys[1], "SELECT").await;
-        let ends = locks.lock(&keys[2]).once(DAY);
+        let ends = locks.lock(lockruntime::raw(&keys[2])).once(DAY);
         let ends = ends.transaction(&db, async |tx| tx.run("ROLLBACK").await);
         ends.await.unwrap_err();
-        assert!(locks.forget_result_in(&db, &keys[0]).await.unwrap());
+        assert_eq!(
+            locks
+                .forget_result_in(&db, lockruntime::raw(&keys[0]))
+                .await
+                .unwrap(),
+            lockruntime::Forgotten::Deleted
+        );
     }
     // an entry with a value of one call would be there once for each round
     let most_alike = "SELECT max(entries) FROM (SELECT count(*) AS entries FROM pg_stat_statements \
@@ -91,7 +97,7 @@ async fn a_dropped_call_that_has_prepared_its_transaction_cancels_no_other_query
 
 on_each_driver! {
     async fn a_function_runs_at_the_top_level_of_its_transaction(bank: Bank) {
-        let call = bank.locks.lock(&bank.key).once(DAY).transaction(&bank.db, async |tx| {
+        let call = bank.locks.lock(lockruntime::raw(&bank.key)).once(DAY).transaction(&bank.db, async |tx| {
             tx.run("SELECT pg_export_snapshot()").await?;
             let receipt = tx.book(&bank.key).await?;
             tx.value(&format!("SELECT age(xmin) FROM ledger WHERE receipt = {receipt}")).await

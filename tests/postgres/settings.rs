@@ -54,7 +54,7 @@ async fn with_each_setting_a_payment_is_durable_and_replayed_or_does_not_begin()
         let call = async |value: &str| {
             let once = bank
                 .locks
-                .lock(&key)
+                .lock(lockruntime::raw(&key))
                 .once(DAY)
                 .on_interrupted(lockruntime::OnInterrupted::Run);
             let done = once.transaction(&db, async |tx| {
@@ -85,8 +85,12 @@ async fn with_each_setting_a_payment_is_durable_and_replayed_or_does_not_begin()
             (1, 1),
             "{name}"
         );
-        assert!(
-            bank.locks.forget_result_in(&db, &key).await.unwrap(),
+        assert_eq!(
+            bank.locks
+                .forget_result_in(&db, lockruntime::raw(&key))
+                .await
+                .unwrap(),
+            lockruntime::Forgotten::Deleted,
             "{name}"
         );
         assert_eq!(call("another").await.unwrap(), "another", "{name}");
@@ -138,7 +142,7 @@ async fn a_function_may_change_its_role_and_its_settings() {
         for replayed in [false, true] {
             let done = bank
                 .locks
-                .lock(&key)
+                .lock(lockruntime::raw(&key))
                 .once(DAY)
                 .transaction(&db, async |tx| {
                     tx.book(&key).await?;
@@ -195,7 +199,7 @@ async fn a_schema_of_its_own_with_the_default_names_is_warned_of_once() {
 on_each_driver! {
     async fn a_function_that_ends_read_only_commits_and_is_replayed(bank: Bank) {
         for replayed in [false, true] {
-            let done = bank.locks.lock(&bank.key).once(DAY).transaction(&bank.db, async |tx| {
+            let done = bank.locks.lock(lockruntime::raw(&bank.key)).once(DAY).transaction(&bank.db, async |tx| {
                 let receipt = tx.book(&bank.key).await?;
                 tx.run("SET TRANSACTION READ ONLY").await.map(|()| receipt)
             });
@@ -210,7 +214,7 @@ on_each_driver! {
         let role = bank.role(&["default_transaction_read_only = on"]).await;
         let (guard, db) = (bank.guard().await, bank.pool_of(&role));
         let empty = async || guard.transaction(&db, async |_| Sql::Ok(())).await;
-        assert!(empty().await.unwrap_err().is_retryable());
+        assert!(empty().await.unwrap_err().is_safe_to_retry());
         bank.sql(&format!("ALTER ROLE {role} RESET ALL")).await;
         empty().await.unwrap().unwrap();
     }

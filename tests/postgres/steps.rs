@@ -116,7 +116,7 @@ impl Service {
                 // the server is up, so the call can always find out
                 Some(Outcome::Refused(error)) => assert!(
                     booked == 0
-                        && error.is_retryable()
+                        && error.is_safe_to_retry()
                         && !matches!(error, LockError::CommitUnknown { .. }),
                     "{case}"
                 ),
@@ -133,7 +133,7 @@ impl Service {
     async fn pay_until_it_works(&self, key: &str) -> i64 {
         match self.pay(key).await {
             Outcome::Paid(receipt) => return receipt,
-            Outcome::Refused(error) => assert!(error.is_retryable(), "{error}"),
+            Outcome::Refused(error) => assert!(error.is_safe_to_retry(), "{error}"),
             Outcome::NotBegun => {}
             outcome @ (Outcome::Failed | Outcome::InDoubt) => panic!("{outcome:?}"),
         }
@@ -146,7 +146,11 @@ impl Service {
 }
 
 async fn pay(service: &Service, key: &str) -> Outcome {
-    let once = service.locks.lock(key).lease(timing::lease()).once(DAY);
+    let once = service
+        .locks
+        .lock(lockruntime::raw(key))
+        .lease(timing::lease())
+        .once(DAY);
     let call = once.transaction(&service.db, async |tx| {
         let receipt = tx.book(key).await?;
         tx.in_savepoint("SELECT").await.map(|()| receipt)

@@ -30,7 +30,7 @@ async fn assert_pays_once(url: &str, servers: &[RedisServer]) {
     assert_eq!(pay_everywhere().await, first);
     let other = format!("{}:other", bank.key);
     for (locks, _) in &replicas {
-        let both = locks.lock_all([&*bank.key, &*other]);
+        let both = locks.lock_all([&*bank.key, &*other].map(lockruntime::raw));
         let paid = both.transaction(&bank.db, async |tx| tx.book(&bank.key).await);
         paid.await.unwrap().unwrap();
     }

@@ -7,6 +7,7 @@ use lockruntime::transaction::AsDatabase;
 use lockruntime::{LockError, LockManager, distributed_lock};
 use sqlx::PgPool;
 use tests::fault::Proxy;
+use tests::lookups::Lookups;
 use tests::{RedisServer, timing};
 use tests_postgres::book;
 
@@ -108,7 +109,7 @@ async fn a_replay_makes_the_missing_copy_for_the_time_that_is_left() {
     assert_eq!(Replica::Old.pay(&bank, &redis).await, receipt);
     let kept = redis
         .manager()
-        .stored_result(&bank.key)
+        .result_ttl(&bank.key)
         .await
         .unwrap()
         .unwrap();
@@ -126,7 +127,7 @@ async fn a_copy_that_is_too_large_for_redis_still_prevents_a_second_payment() {
     let db = bank.db.database().copy_results(true);
     let pay = async |locks: &LockManager| {
         let once = locks
-            .lock(&bank.key)
+            .lock(lockruntime::raw(&bank.key))
             .once(DAY)
             .on_interrupted(lockruntime::OnInterrupted::Run);
         let paid = once.transaction(&db, async |tx| {
@@ -141,10 +142,10 @@ async fn a_copy_that_is_too_large_for_redis_still_prevents_a_second_payment() {
 
     let locks = bank.manager(&redis.url());
     let old = locks
-        .lock(&bank.key)
+        .lock(lockruntime::raw(&bank.key))
         .once(DAY)
         .on_interrupted(lockruntime::OnInterrupted::Run);
-    let old = old.run(async { Ok::<_, ()>(String::new()) }).await;
+    let old = old.run(async || Ok::<_, ()>(String::new())).await;
     assert!(matches!(old, Err(LockError::NoResult { .. })), "{old:?}");
     let new = pay(&locks).await;
     assert!(matches!(new, Err(LockError::NoResult { .. })), "{new:?}");

@@ -105,13 +105,13 @@ impl Deployed {
         let key = format!("order:{id}");
         let once = self
             .locks
-            .lock(&key)
+            .lock(lockruntime::raw(&key))
             .once(DAY)
             .on_interrupted(OnInterrupted::Run);
         let once = once
             .fingerprint("100")
             .fingerprint_extra("currency", unless_usd(currency));
-        let charge = once.run(async {
+        let charge = once.run(async || {
             lockruntime::start_effect();
             Err::<Value, _>("timed out")
         });
@@ -120,7 +120,11 @@ impl Deployed {
 
     async fn call(&self, api: &str, id: &str, currency: &str, bank: impl FnOnce() -> Paid) -> Paid {
         let key = format!("order:{id}");
-        let once = self.locks.lock(&key).once(DAY).fingerprint("100");
+        let once = self
+            .locks
+            .lock(lockruntime::raw(&key))
+            .once(DAY)
+            .fingerprint("100");
         let once = once.fingerprint_extra("currency", unless_usd(currency));
         match api {
             "function" => function(id, 100, currency, bank).await,
@@ -128,7 +132,7 @@ impl Deployed {
             "transaction" => transaction(&self.db, id, 100, currency, bank).await,
             "guard" => {
                 let once = once.on_interrupted(OnInterrupted::Run);
-                Ok(once.run(async { bank() }).await??.value)
+                Ok(once.run(async || bank()).await??.value)
             }
             "closure" => Ok(once.transaction(&self.db, async |_| bank()).await??.value),
             "within" => {

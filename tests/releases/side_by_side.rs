@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use lockruntime::Resolution;
 use serde_json::json;
+use tests::RedisServer;
 use tests::lockctl::lockctl;
 use tests::server::{Folder, Settings};
-use tests::{RedisServer, timing, wire};
 
 use crate::process::{BOTH_DIRECTIONS, Peer};
 use crate::storage::Storage;
@@ -87,7 +87,10 @@ async fn handoffs_work_in_both_directions_and_today_starts_with_the_whole_lease(
             today.ask(&format!("queue b {api} {api}"));
             released.release("a");
             let second = today.token("entered b");
-            let snapshot = locks.snapshot(&format!("boleto:{api}")).await.unwrap();
+            let snapshot = locks
+                .snapshot(lockruntime::raw(format!("boleto:{api}")))
+                .await
+                .unwrap();
             let held = snapshot.held.unwrap();
             assert_eq!(held.token.get(), second, "{api}");
             assert!(held.left > long, "{api}: {held:?}");
@@ -249,10 +252,10 @@ async fn the_release_refuses_a_key_that_an_effect_has_marked_until_today_resolve
         ] {
             let key = format!("order:{id}");
             let times_out = today
-                .lock(&key)
+                .lock(lockruntime::raw(&key))
                 .once(Duration::from_secs(600))
                 .on_interrupted(lockruntime::OnInterrupted::Run)
-                .run(async {
+                .run(async || {
                     lockruntime::start_effect();
                     Err::<bool, _>("no answer")
                 });
@@ -266,7 +269,7 @@ async fn the_release_refuses_a_key_that_an_effect_has_marked_until_today_resolve
                 .unwrap()
                 .keys
                 .remove(0);
-            let resolves = today.resolve(entry, async { Ok::<_, ()>(answer) });
+            let resolves = today.resolve(entry, async || Ok::<_, ()>(answer));
             _ = resolves.await.unwrap().unwrap();
             assert_eq!(released.ask(&retry), retried);
         }
@@ -382,8 +385,7 @@ fn neither_version_lists_or_deletes_the_mark_of_a_running_attempt() {
         assert_eq!(second.ask("forget 1"), false);
         first.ask("drop 1");
         assert_eq!(second.ask("marked"), json!(["order:1"]));
-        assert_eq!(second.ask("forget 1"), true);
-        assert_eq!(first.ask("marked"), json!([]));
+        assert_eq!(first.ask("marked"), json!(["order:1"]));
     });
 }
 
@@ -407,7 +409,11 @@ async fn each_version_enforces_the_header_of_the_others_mark_also_after_resolve(
             assert_eq!(second.ask("once guard 1 100")["value"], "no result");
 
             first.ask("time-out forgotten 100");
-            second.ask("forget forgotten");
+            let resolved = lockctl(
+                &storage.url(),
+                &["resolve", "order:forgotten", "--not-done"],
+            );
+            assert_eq!(resolved.code, 0, "{resolved:?}");
             second.ask("time-out forgotten 200");
             assert_eq!(first.ask("once guard forgotten 200")["ran"], true);
         }
@@ -416,16 +422,17 @@ async fn each_version_enforces_the_header_of_the_others_mark_also_after_resolve(
 
 #[test]
 #[ignore = "needs the release, which tests/releases/run builds"]
-fn today_pays_on_a_server_that_the_release_has_declared_and_stops_where_it_has_found_a_loss() {
+fn both_pay_on_a_server_that_either_has_declared_and_stop_on_a_retired_one() {
     let server = RedisServer::with(Settings::default().durable().undeclared());
     let storage = Storage::new(Some(server), None);
     let mut today = Peer::today(&storage);
     let mut release = Peer::released(&storage);
     assert_eq!(today.ask("pay-in kit 1"), "stopped");
+    assert_eq!(release.ask("pay-in kit 1"), "stopped");
+    release.ask("init kit");
     assert_eq!(release.ask("pay-in kit 1"), "paid");
     assert_eq!(today.ask("pay-in kit 2"), "paid");
 
-    release.ask("lose kit");
     assert_eq!(lockctl(&storage.url(), &["retire"]).code, 0);
     for peer in [&mut today, &mut release] {
         assert_eq!(peer.ask("pay-in kit 3"), "stopped");
@@ -437,23 +444,31 @@ fn today_pays_on_a_server_that_the_release_has_declared_and_stops_where_it_has_f
 
 #[test]
 #[ignore = "needs the release, which tests/releases/run builds"]
-fn init_beside_a_paying_release_stops_neither() {
-    let server = RedisServer::with(Settings::default().durable().undeclared());
-    let raw = server.raw();
-    let storage = Storage::new(Some(server), None);
-    let mut release = Peer::released(&storage);
-    let mut today = Peer::today(&storage);
-    assert_eq!(release.ask("retry guard first refuse")["ran"], true);
-    for round in 0..2 {
-        tests::lockctl::init(&storage.url());
-        // The release compares the declaration on each new connection, and then rewrites it.
-        raw.run::<()>(&["CLIENT", "KILL", "TYPE", "pubsub"]);
-        timing::block_until("the release has looked", timing::timeout(), || {
-            raw.run::<String>(&["GET", &wire::declaration()]) != "cleared"
-        });
-        for (name, peer) in [("old", &mut release), ("new", &mut today)] {
-            let answer = peer.ask(&format!("retry guard {name}-{round} refuse"));
-            assert_eq!(answer["ran"], true, "{answer}");
+fn an_upgraded_program_has_the_same_keys_and_results_however_it_builds_them() {
+    let long = format!("urn:{}", "é%".repeat(200));
+    // Only `raw` keeps a `:`, and a JSON string has its quotes.
+    let pairs = [
+        ["attribute", "attribute"],
+        ["attribute", "macro"],
+        ["macro", "attribute"],
+        ["macro", "macro"],
+        ["raw", "raw"],
+        ["json", "json"],
+    ];
+    in_both_directions(|first, second| {
+        for (index, [one, other]) in pairs.into_iter().enumerate() {
+            for value in ["7", "urn:ord:7", "50%", "%3A", "{a}", "<a>", &long] {
+                let id = format!("{value}-{index}");
+                first.ask(&format!("hold-by {one} held-{id}"));
+                let refused = second.ask(&format!("pay-by {other} held-{id}"));
+                assert_eq!(refused, "busy", "{one} {other} {value}");
+                let paid = first.ask(&format!("pay-by {one} {id}"));
+                let replayed = second.ask(&format!("pay-by {other} {id}"));
+                assert!(
+                    paid.is_number() && replayed == paid,
+                    "{one} {other} {value}"
+                );
+            }
         }
-    }
+    });
 }

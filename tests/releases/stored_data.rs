@@ -7,6 +7,7 @@ use lockruntime::backend::LockState;
 use serde_json::json;
 use tests::RedisServer;
 use tests::lockctl::lockctl;
+use tests::lookups::Lookups;
 
 use crate::process::Peer;
 use crate::recording::Recording;
@@ -32,7 +33,10 @@ async fn held_locks_stay_held_and_show_their_holders() {
             ),
             ("permits", Sharing::Permits(2), &["hold e permit permits"]),
         ] {
-            let snapshot = locks.snapshot(&format!("boleto:{id}")).await.unwrap();
+            let snapshot = locks
+                .snapshot(lockruntime::raw(format!("boleto:{id}")))
+                .await
+                .unwrap();
             let holders = || snapshot.held.iter().chain(&snapshot.other_holders);
             let mut tokens: Vec<_> = holders().map(|held| held.token.get()).collect();
             tokens.sort_unstable();
@@ -150,7 +154,7 @@ async fn a_stored_result_keeps_its_extra_and_its_ten_years() {
             let refused = json!({ "ran": false, "value": "other request" });
             assert_eq!(today.ask(command), refused, "{name}: {command}");
         }
-        let ttl = storage.manager().stored_result("order:euros").await;
+        let ttl = storage.manager().result_ttl("order:euros").await;
         assert_eq!(ttl.unwrap().unwrap().as_secs() / 86_400, 3_652, "{name}");
         opened += 1;
     }
@@ -211,7 +215,7 @@ fn only_a_stored_declaration_that_says_lost_stops_payments_until_they_are_resume
             assert_eq!(answer, "paid", "{name} {environment}");
         }
         assert_eq!(today.ask("pay-in lost 2"), "stopped", "{name}");
-        today.ask("resume lost");
+        today.ask("init lost");
         assert_eq!(today.ask("pay-in lost 2"), "paid", "{name}");
     });
     assert_eq!(opened.count(), 1);

@@ -31,12 +31,16 @@ async fn the_gauge_adds_up_the_stuck_calls_of_all_managers_until_each_has_ended(
     let start = |process: &TestLocks, key: &'static str, limit: Duration| {
         let locks = process.manager().clone();
         tokio::spawn(async move {
-            let request = locks.lock(key).template("stuck:sum").wait(limit);
-            request.max_hold(limit).run(pending::<()>()).await
+            let request = locks
+                .lock(lockruntime::raw(key).template("stuck:sum"))
+                .wait(limit);
+            request.max_hold(limit).run(pending::<()>).await
         })
     };
     let read = || read_stuck("lockruntime_stuck_calls", "stuck:sum");
-    let request = first.manager().lock("a").template("stuck:sum");
+    let request = first
+        .manager()
+        .lock(lockruntime::raw("a").template("stuck:sum"));
     let guard = request.acquire().await.unwrap();
     let capped = start(&second, "b", MINUTE * 40);
     let expiring = start(&first, "a", MINUTE * 30);
@@ -72,7 +76,9 @@ async fn a_manager_that_ends_leaves_no_stuck_call_in_the_gauge() {
     meters::count();
     let read = || read_stuck("lockruntime_stuck_calls", "stuck:gone");
     let process = TestLocks::new();
-    let request = process.manager().lock("a").template("stuck:gone");
+    let request = process
+        .manager()
+        .lock(lockruntime::raw("a").template("stuck:gone"));
     let guard = request.acquire().await.unwrap();
     sleep(MINUTE * 6).await;
     assert_eq!(read(), [1.0, 0.0]);
@@ -84,7 +90,9 @@ async fn a_manager_that_ends_leaves_no_stuck_call_in_the_gauge() {
 #[tokio::test(start_paused = true)]
 async fn an_exporter_of_the_older_version_that_starts_late_learns_of_a_stuck_call() {
     let process = TestLocks::new();
-    let request = process.manager().lock("a").template("stuck:late");
+    let request = process
+        .manager()
+        .lock(lockruntime::raw("a").template("stuck:late"));
     let _guard = request.acquire().await.unwrap();
     sleep(MINUTE * 6).await;
     let older = crate::metrics::install_older_exporter();

@@ -82,7 +82,7 @@ async fn a_limit_that_cancels_a_function_is_one_warning() {
                 .release_in_background(),
         ),
     ] {
-        let inner_calls = async { tokio::join!(hang(key), hang("cap-inner")) };
+        let inner_calls = async || tokio::join!(hang(key), hang("cap-inner"));
         locks.scope(request.run(inner_calls)).await.unwrap_err();
         assert_warnings(key, &[AT_LIMIT]);
     }
@@ -99,7 +99,7 @@ async fn a_function_that_sees_its_limit_before_the_watchdog_is_a_warning_too() {
     while started < 20 {
         assert!(Instant::now() < deadline, "only {started} have started");
         let request = locks.lock("cap-busy").max_hold(timing::tick());
-        let busy = async {
+        let busy = async || {
             started += 1;
             loop {
                 tokio::task::yield_now().await;
@@ -121,7 +121,7 @@ async fn an_attempt_that_leaves_a_mark_and_its_rerun_are_one_warning_each() {
             .once(HOUR)
             .on_interrupted(lockruntime::OnInterrupted::Run)
     };
-    let charge = async {
+    let charge = async || {
         lockruntime::start_effect();
         hang("mark-limit-inner").await
     };
@@ -129,12 +129,12 @@ async fn an_attempt_that_leaves_a_mark_and_its_rerun_are_one_warning_each() {
         .scope(once("mark-limit").run(charge))
         .await
         .unwrap_err();
-    let panics = AssertUnwindSafe(once("mark-panic").run(panic_midway()));
+    let panics = AssertUnwindSafe(once("mark-panic").run(|| panic_midway()));
     panics.catch_unwind().await.unwrap_err();
-    let outer = once("mark-outer").run(hang_briefly("mark-inner"));
+    let outer = once("mark-outer").run(|| hang_briefly("mark-inner"));
     locks.scope(outer).await.unwrap().unwrap_err();
-    give_up(locks, once("mark-drop").run(hang("mark-drop-inner"))).await;
-    let loses = once("mark-loss").run(async {
+    give_up(locks, once("mark-drop").run(|| hang("mark-drop-inner"))).await;
+    let loses = once("mark-loss").run(async || {
         process.cut();
         pending::<Result<(), ()>>().await
     });
@@ -149,7 +149,7 @@ async fn an_attempt_that_leaves_a_mark_and_its_rerun_are_one_warning_each() {
         ("mark-loss", "lock lost"),
     ] {
         once(key)
-            .run(async { Ok::<_, ()>(()) })
+            .run(async || Ok::<_, ()>(()))
             .await
             .unwrap()
             .unwrap();
@@ -177,8 +177,10 @@ async fn a_name_that_is_given_at_run_time_does_not_escape_the_limit() {
     let process = start();
     let locks = process.manager();
     for (template, name) in [("a", "first"), ("a", "second"), ("b", "third")] {
-        let request = locks.lock("renamed").template(template).name_of(name);
-        give_up(locks, request.run(pending::<()>())).await;
+        let request = locks
+            .lock(lockruntime::raw("renamed").template(template))
+            .name_of(name);
+        give_up(locks, request.run(pending::<()>)).await;
     }
     assert_lines(&drops_of("key=renamed"), &["first", "third"]);
 }
@@ -189,21 +191,24 @@ async fn only_the_outermost_dropped_function_is_logged() {
     let locks = process.manager();
     // The second time, the limit swallows the outer line, which mustn't reveal the inner one.
     for _ in 0..2 {
-        give_up(locks, locks.lock("both-outer").run(hang("both-inner"))).await;
+        give_up(locks, locks.lock("both-outer").run(|| hang("both-inner"))).await;
     }
     assert_lines(&drops_of("key=both-"), &["both-outer"]);
 
     // This inner function shares the key, and its caller goes on.
     let outer = locks
         .lock("reentered")
-        .run(give_up(locks, hang("reentered")));
+        .run(|| give_up(locks, hang("reentered")));
     outer.await.unwrap();
     assert_lines(&drops_of("key=reentered"), &["::hang"]);
 
     sleep(60 * SECOND).await;
     give_up(
         locks,
-        locks.lock("term-outer").endless().run(hang("term-inner")),
+        locks
+            .lock("term-outer")
+            .endless()
+            .run(|| hang("term-inner")),
     )
     .await;
     assert_lines(&drops_of("key=term-"), &["term-inner"]);
@@ -219,16 +224,16 @@ async fn guards_waiters_panics_and_endless_locks_add_no_line() {
     guard.lost().await;
     drop(guard);
     drop(request().acquire().await.unwrap());
-    let panics = AssertUnwindSafe(request().run(panic_midway()));
+    let panics = AssertUnwindSafe(request().run(|| panic_midway()));
     panics.catch_unwind().await.unwrap_err();
-    give_up(locks, request().endless().run(pending::<()>())).await;
+    give_up(locks, request().endless().run(pending::<()>)).await;
     for _ in 0..2 {
         let once = request()
             .endless()
             .max_hold(SECOND)
             .once(HOUR)
             .on_interrupted(lockruntime::OnInterrupted::Run);
-        once.run(pending::<Result<(), ()>>()).await.unwrap_err();
+        once.run(pending::<Result<(), ()>>).await.unwrap_err();
     }
     assert_warnings("unlogged", &[]);
 }
@@ -266,7 +271,7 @@ async fn a_healthy_service_with_a_job_a_leader_and_a_deploy_logs_none_of_these()
                         .lock("healthy-payment")
                         .once(HOUR)
                         .on_interrupted(lockruntime::OnInterrupted::Run)
-                        .run(declined)
+                        .run(|| declined)
                         .await,
                 );
             }

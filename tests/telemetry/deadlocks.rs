@@ -38,7 +38,11 @@ async fn wait_behind_slow_holder(
     call: impl Future<Output = Result<(), LockError>>,
 ) -> Vec<String> {
     logs::listen();
-    let guard = locks.lock(&format!("{name}:0")).acquire().await.unwrap();
+    let guard = locks
+        .lock(lockruntime::raw(format!("{name}:0")))
+        .acquire()
+        .await
+        .unwrap();
     let release = async {
         sleep(180 * SECOND).await;
         guard.release().await
@@ -81,7 +85,7 @@ async fn every_kind_of_nested_call_logs_once_and_then_gets_its_lock() {
     macro_rules! check {
         ($name:literal, $call:expr) => {
             let outer = locks.lock_all(["outer:1", "outer:2"]);
-            let call = async { outer.run($call).await?.map(drop) };
+            let call = async { outer.run(|| $call).await?.map(drop) };
             let lines = wait_behind_slow_holder(locks, $name, call).await;
             assert_eq!(lines.len(), 1, "{}: {lines:?}", $name);
             assert!(
@@ -99,7 +103,7 @@ async fn every_kind_of_nested_call_logs_once_and_then_gets_its_lock() {
     check!("slow-guard", locks.lock("slow-guard:0").acquire());
     check!(
         "slow-list",
-        locks.lock_all(["a", "slow-list:0"]).run(async {})
+        locks.lock_all(["a", "slow-list:0"]).run(async || {})
     );
     check!(
         "slow-once",
@@ -107,22 +111,22 @@ async fn every_kind_of_nested_call_logs_once_and_then_gets_its_lock() {
             .lock("slow-once:0")
             .once(HOUR)
             .on_interrupted(lockruntime::OnInterrupted::Run)
-            .run(async { Ok::<u8, ()>(1) })
+            .run(async || Ok::<u8, ()>(1))
     );
     check!(
         "slow-again",
-        locks.lock("outer:1").run(credit("slow-again", 0))
+        locks.lock("outer:1").run(|| credit("slow-again", 0))
     );
     check!(
         "slow-below",
-        locks.lock("job").endless().run(credit("slow-below", 0))
+        locks.lock("job").endless().run(|| credit("slow-below", 0))
     );
 
     let call = async {
         other
             .manager()
             .lock("far")
-            .run(credit("slow-far", 0))
+            .run(|| credit("slow-far", 0))
             .await?
     };
     assert_eq!(
@@ -136,7 +140,7 @@ async fn one_functions_line_does_not_hide_anothers() {
     let process = TestLocks::new();
     let locks = process.manager();
     let calls = async {
-        let other = locks.lock("other").run(credit("two-places", 0));
+        let other = locks.lock("other").run(|| credit("two-places", 0));
         tokio::try_join!(transfer("two-places", 1, 0), other)?.1
     };
     assert_eq!(
@@ -164,21 +168,21 @@ async fn a_wait_that_ends_or_blocks_nobody_logs_nothing() {
     }
     check!(locks, credit("quiet", 0));
     check!(locks, skipping());
-    check!(locks, locks.lock_all(["a", "quiet:0"]).run(async {}));
-    check!(locks, locks.lock("a").endless().run(credit("quiet", 0)));
+    check!(locks, locks.lock_all(["a", "quiet:0"]).run(async || {}));
+    check!(locks, locks.lock("a").endless().run(|| credit("quiet", 0)));
     check!(
         locks,
         locks
             .lock("a")
-            .run(locks.lock("quiet:0").endless().run(async {}))
+            .run(|| locks.lock("quiet:0").endless().run(async || {}))
     );
     check!(
         locks,
         locks
             .lock("a")
-            .run(locks.lock("quiet:0").wait(HOUR).run(async {}))
+            .run(|| locks.lock("quiet:0").wait(HOUR).run(async || {}))
     );
-    let after_release = async {
+    let after_release = async || {
         lockruntime::current().unwrap().release().await?;
         credit("quiet", 0).await
     };
@@ -216,8 +220,11 @@ async fn a_wait_for_permits_logs_nothing() {
     for permits in [1, 2] {
         let payments = (0..40).map(async |id| {
             let limiter = locks.lock("limiter").permits(permits);
-            let charge = limiter.run(async { sleep(5 * SECOND).await });
-            locks.lock(&format!("limited:{id}")).run(charge).await?
+            let charge = limiter.run(async || sleep(5 * SECOND).await);
+            locks
+                .lock(lockruntime::raw(format!("limited:{id}")))
+                .run(|| charge)
+                .await?
         });
         futures_util::future::try_join_all(payments).await.unwrap();
     }

@@ -84,7 +84,7 @@ async fn a_replay_is_an_event() {
             .lock("a")
             .once(timing::lease())
             .on_interrupted(lockruntime::OnInterrupted::Run);
-        once.run(async { Ok::<_, u8>(1) }).await.unwrap().unwrap();
+        once.run(async || Ok::<_, u8>(1)).await.unwrap().unwrap();
     }
     assert_eq!(events.all(), ["Acquired", "Released false", "Replayed"]);
 }
@@ -146,7 +146,7 @@ async fn a_loss_that_the_release_finds_is_a_warning_like_any_other() {
     logs::listen();
     let process = lockruntime::testing::TestLocks::new();
     let call = process.manager().lock("events:unnoticed");
-    call.run(async { process.forget_all() }).await.unwrap();
+    call.run(async || process.forget_all()).await.unwrap();
     let warnings = || logs::warnings_about(&["events:unnoticed"]);
     timing::until("it warns", timing::timeout(), || !warnings().is_empty()).await;
     let words = ["lock lost", "its release found it gone"];
@@ -163,7 +163,7 @@ async fn losses_caps_and_outages_emit_events() {
         (OnLost::Cancel, "Lost false"),
         (OnLost::Continue, "Lost true"),
     ] {
-        let call = locks.lock("events:lost").on_lost(on_lost).run(async {
+        let call = locks.lock("events:lost").on_lost(on_lost).run(async || {
             raw.run::<()>(&["DEL", &wire::record("events:lost")]);
             events.soon(word).await;
             // the loss may have come during this poll, and a function is only stopped before its next one
@@ -190,7 +190,7 @@ async fn losses_caps_and_outages_emit_events() {
     locks
         .lock("a")
         .max_hold(cap)
-        .run(std::future::pending::<()>())
+        .run(std::future::pending::<()>)
         .await
         .unwrap_err();
     assert!(
@@ -265,7 +265,7 @@ async fn a_hook_that_panics_harms_no_lock() {
     timing::pass(timing::lease()).await;
     assert!(guard.is_held());
     guard.release().await.unwrap();
-    locks.lock("a").run(async {}).await.unwrap();
+    locks.lock("a").run(async || {}).await.unwrap();
     locks.shutdown(Duration::from_secs(1)).await;
     assert_eq!(logs::panics(), Vec::<String>::new());
 }

@@ -45,14 +45,14 @@ async fn everything() {
             .lock("counted")
             .once(after * 10)
             .on_interrupted(lockruntime::OnInterrupted::Run);
-        let done = once.run(async { Ok::<_, String>(1) });
+        let done = once.run(async || Ok::<_, String>(1));
         done.await.unwrap().unwrap();
     }
     crate::mismatches::refuse_one(&locks).await;
     let cap = locks
         .lock("counted")
         .max_hold(after)
-        .run(std::future::pending::<()>());
+        .run(std::future::pending::<()>);
     cap.await.unwrap_err();
     for _ in 0..2 {
         let once = locks
@@ -60,7 +60,7 @@ async fn everything() {
             .max_hold(after)
             .once(timing::timeout())
             .on_interrupted(lockruntime::OnInterrupted::Run);
-        once.run(std::future::pending::<Result<(), ()>>())
+        once.run(std::future::pending::<Result<(), ()>>)
             .await
             .unwrap_err();
     }
@@ -75,7 +75,7 @@ async fn everything() {
     timing::until("the step fails", timing::timeout(), has_failed).await;
     leader.abort();
     let raw = server.raw();
-    let lost = locks.lock("counted").on_lost(OnLost::Cancel).run(async {
+    let lost = locks.lock("counted").on_lost(OnLost::Cancel).run(async || {
         raw.run::<()>(&["DEL", &wire::record("counted")]);
         std::future::pending::<()>().await;
     });
@@ -142,10 +142,10 @@ async fn a_jobs_gauge_shows_the_start_of_the_last_period_that_any_instance_has_f
     tokio::time::sleep(HOUR / 120).await;
     let key = format!("job:gauge:{}", first + 1);
     let elsewhere = locks
-        .lock(&key)
+        .lock(lockruntime::raw(&key))
         .once(HOUR * 2)
         .on_interrupted(lockruntime::OnInterrupted::Run);
-    let finished = elsewhere.run(async { Ok::<_, ()>(()) });
+    let finished = elsewhere.run(async || Ok::<_, ()>(()));
     finished.await.unwrap().unwrap();
     tokio::time::sleep(HOUR * 3).await;
     let start = HOUR * u32::try_from(first + 1).unwrap() + HOUR / 4;
@@ -273,9 +273,8 @@ async fn what_is_locked_by_hand_is_counted_by_its_template() {
     let locks = LockManager::memory();
     let label = "template=\"by-hand:<n>\"";
     locks
-        .lock("by-hand:1")
-        .template("by-hand:<n>")
-        .run(async {})
+        .lock(lockruntime::raw("by-hand:1").template("by-hand:<n>"))
+        .run(async || {})
         .await
         .unwrap();
     assert_eq!(
@@ -295,15 +294,13 @@ async fn contention_is_counted_and_causes_no_warning() {
     let template = "contended:<n>";
     let by = format!("template=\"{template}\"");
     let guard = locks
-        .lock("contended:held")
-        .template(template)
+        .lock(lockruntime::raw("contended:held").template(template))
         .acquire()
         .await
         .unwrap();
     for _ in 0..TIMES {
         let busy = locks
-            .lock("contended:held")
-            .template(template)
+            .lock(lockruntime::raw("contended:held").template(template))
             .try_acquire()
             .await
             .unwrap_err();
@@ -311,8 +308,7 @@ async fn contention_is_counted_and_causes_no_warning() {
     }
     let waits = (0..TIMES).map(|_| {
         locks
-            .lock("contended:held")
-            .template(template)
+            .lock(lockruntime::raw("contended:held").template(template))
             .wait(timing::millis(1))
             .acquire()
     });
@@ -323,8 +319,7 @@ async fn contention_is_counted_and_causes_no_warning() {
     }
     for _ in 0..TIMES {
         locks
-            .lock("contended:good")
-            .template(template)
+            .lock(lockruntime::raw("contended:good").template(template))
             .acquire()
             .await
             .unwrap()
@@ -375,9 +370,8 @@ async fn with_both_features_the_exporter_of_each_version_counts_a_call_once() {
     let older = install_older_exporter();
     let locks = LockManager::from_url("memory://").unwrap();
     locks
-        .lock("both")
-        .template("both")
-        .run(async {})
+        .lock(lockruntime::raw("both").template("both"))
+        .run(async || {})
         .await
         .unwrap();
     let line = "lockruntime_wait_seconds_count{template=\"both\",mode=\"queue\"} 1\n";

@@ -12,9 +12,11 @@ fn count(template: &str) -> [f64; 2] {
 }
 
 async fn pay_by_hand(locks: &LockManager, key: &'static str, cents: &str) -> Result<(), LockError> {
-    let once = locks.lock(key).template(key).once(Duration::from_secs(600));
+    let once = locks
+        .lock(lockruntime::raw(key).template(key))
+        .once(Duration::from_secs(600));
     let once = once.fingerprint(cents).on_interrupted(OnInterrupted::Run);
-    once.run(async { Ok::<_, ()>(1) }).await.map(drop)
+    once.run(async || Ok::<_, ()>(1)).await.map(drop)
 }
 
 pub(crate) async fn refuse_one(locks: &LockManager) {

@@ -33,9 +33,9 @@ async fn assert_logged_once(name: &str, cause: &str, call: impl AsyncFn(&LockMan
 }
 
 async fn store_secret(locks: &LockManager, key: &str) {
-    let secret = async { Ok::<_, ()>("a-stored-secret".to_owned()) };
+    let secret = async || Ok::<_, ()>("a-stored-secret".to_owned());
     locks
-        .lock(key)
+        .lock(lockruntime::raw(key))
         .once(HOUR)
         .on_interrupted(lockruntime::OnInterrupted::Run)
         .run(secret)
@@ -80,16 +80,31 @@ async fn a_mistake_that_depends_on_other_calls_is_logged() {
         Ok(1)
     }
     assert_logged_once("nested-strict", "deadlock", async |locks, key| {
-        locks.lock(key).run(strict(key)).await.unwrap().unwrap_err();
+        locks
+            .lock(lockruntime::raw(key))
+            .run(|| strict(key))
+            .await
+            .unwrap()
+            .unwrap_err();
     })
     .await;
     assert_logged_once("other-permits", "the same setting", async |locks, key| {
-        let _guard = locks.lock(key).permits(3).acquire().await.unwrap();
+        let _guard = locks
+            .lock(lockruntime::raw(key))
+            .permits(3)
+            .acquire()
+            .await
+            .unwrap();
         shared(key).await.unwrap_err();
     })
     .await;
     assert_logged_once("nested-once", "an outer function", async |locks, key| {
-        locks.lock(key).run(once(key)).await.unwrap().unwrap_err();
+        locks
+            .lock(lockruntime::raw(key))
+            .run(|| once(key))
+            .await
+            .unwrap()
+            .unwrap_err();
     })
     .await;
     assert_logged_once("other-type", "deserialized", async |locks, key| {
@@ -103,33 +118,38 @@ async fn a_mistake_that_depends_on_other_calls_is_logged() {
 async fn calls_without_the_attribute_log_their_mistakes_too() {
     assert_logged_once("no-permit", "one permit", async |locks, key| {
         locks
-            .lock_all([key])
+            .lock_all([lockruntime::raw(key)])
             .permits(0)
-            .run(async {})
+            .run(async || {})
             .await
             .unwrap_err();
     })
     .await;
     assert_logged_once("nested-guard", "deadlock", async |locks, key| {
-        let inner = locks.lock(key).acquire();
-        locks.lock(key).run(inner).await.unwrap().unwrap_err();
+        let inner = locks.lock(lockruntime::raw(key)).acquire();
+        locks
+            .lock(lockruntime::raw(key))
+            .run(|| inner)
+            .await
+            .unwrap()
+            .unwrap_err();
     })
     .await;
     assert_logged_once("no-ttl", "TTL", async |locks, key| {
         let once = locks
-            .lock(key)
+            .lock(lockruntime::raw(key))
             .once(Duration::ZERO)
             .on_interrupted(lockruntime::OnInterrupted::Run);
-        once.run(async { Ok::<u8, ()>(1) }).await.unwrap_err();
+        once.run(async || Ok::<u8, ()>(1)).await.unwrap_err();
     })
     .await;
     assert_logged_once("no-number", "deserialized", async |locks, key| {
         store_secret(locks, key).await;
         let once = locks
-            .lock(key)
+            .lock(lockruntime::raw(key))
             .once(HOUR)
             .on_interrupted(lockruntime::OnInterrupted::Run);
-        once.run(async { Ok::<u8, ()>(1) }).await.unwrap_err();
+        once.run(async || Ok::<u8, ()>(1)).await.unwrap_err();
     })
     .await;
 }
@@ -138,10 +158,10 @@ async fn calls_without_the_attribute_log_their_mistakes_too() {
 async fn resolving_a_key_under_its_own_lock_is_logged() {
     logs::listen();
     let locks = LockManager::memory();
-    let resolve = locks.resolve::<(), ()>("own-resolve", async { Err(()) });
+    let resolve = locks.resolve::<(), (), _>("own-resolve", async || Err(()));
     locks
         .lock("own-resolve")
-        .run(resolve)
+        .run(|| resolve)
         .await
         .unwrap()
         .unwrap_err();
@@ -193,7 +213,7 @@ async fn the_line_has_neither_a_redacted_key_nor_the_stored_value() {
     logs::listen();
     let builder = LockManager::builder().url("memory://");
     let locks = builder.redact(Redact::VALUES).build().unwrap();
-    let nested = locks.lock("private:a-secret-id").run(pay("a-secret-id"));
+    let nested = locks.lock("private:a-secret-id").run(|| pay("a-secret-id"));
     locks.scope(nested).await.unwrap().unwrap_err();
     store_secret(&locks, "private:a-secret-id").await;
     locks.scope(pay("a-secret-id")).await.unwrap_err();
@@ -364,7 +384,7 @@ async fn the_first_call_warns_with_the_type_of_a_value_that_no_retry_gets() {
         let locks = LockManager::memory();
         let once = locks.lock("value").once(HOUR);
         let once = once.on_interrupted(lockruntime::OnInterrupted::Run);
-        let done = once.run(async { Ok::<_, ()>(value) }).await;
+        let done = once.run(async || Ok::<_, ()>(value)).await;
         assert!(matches!(done, Ok(Ok(_))));
         logs::warnings_about(&[std::any::type_name::<T>()])
     }

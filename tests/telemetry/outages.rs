@@ -30,7 +30,7 @@ async fn fail_calls(locks: &LockManager, template: &'static str, kind: Kind) -> 
     let log = ThreadLog::start();
     let call = async |id| {
         let key = format!("private-{id}");
-        let request = locks.lock(&key).template(template);
+        let request = locks.lock(lockruntime::raw(&key).template(template));
         request
             .wait(timing::millis(2_000))
             .acquire()
@@ -38,10 +38,7 @@ async fn fail_calls(locks: &LockManager, template: &'static str, kind: Kind) -> 
             .unwrap_err()
     };
     for error in join_all((0..3).map(call)).await {
-        let (LockError::Backend { source, .. }
-        | LockError::NoQuorum { source, .. }
-        | LockError::NotReplicated { source, .. }) = &error
-        else {
+        let LockError::Backend { source, .. } = &error else {
             panic!("{error}")
         };
         assert_eq!(source.kind(), kind, "{error}");
@@ -67,7 +64,8 @@ async fn payments_that_stop_after_lost_data_are_counted_as_failures_of_the_backe
 
     meters::count();
     let mut server = RedisServer::start_durable();
-    let builder = calls::patient(server.manager_builder()).check_durability(true);
+    let builder =
+        calls::patient(server.manager_builder()).durability(lockruntime::Durability::Checked);
     let locks = builder.build().unwrap();
     locks.scope(pay(0)).await.unwrap();
     server.kill();
@@ -167,7 +165,7 @@ async fn a_mistake_is_counted_but_only_has_its_line_at_error() {
             let locks = $locks;
             let log = ThreadLog::start();
             for _ in 0..3 {
-                let request = locks.lock("wrong").template($kind);
+                let request = locks.lock(lockruntime::raw("wrong").template($kind));
                 request.wait(timing::timeout()).acquire().await.unwrap_err();
             }
             let lines = log.lines();
@@ -213,7 +211,12 @@ async fn each_manager_logs_a_lasting_outage_once_a_minute() {
         for process in &processes {
             let locks = process.manager().clone();
             let key = format!("lasting:{id}");
-            tokio::spawn(async move { locks.lock(&key).template("lasting").try_acquire().await });
+            tokio::spawn(async move {
+                locks
+                    .lock(lockruntime::raw(&key).template("lasting"))
+                    .try_acquire()
+                    .await
+            });
         }
         sleep(SECOND).await;
     }
@@ -228,7 +231,9 @@ async fn a_wait_that_expires_soon_after_its_request_has_failed_is_logged_and_kee
     let _guard = holder.manager().lock("hot").acquire().await.unwrap();
     let process = holder.another_process();
     process.cut();
-    let request = process.manager().lock("hot").template("hot");
+    let request = process
+        .manager()
+        .lock(lockruntime::raw("hot").template("hot"));
     let heal = async {
         sleep(SECOND * 35).await;
         process.heal();
@@ -245,7 +250,11 @@ async fn a_call_that_gives_up_long_after_the_backend_has_recovered_does_not_blam
     let _guard = holder.manager().lock("slow").acquire().await.unwrap();
     let process = holder.another_process();
     process.cut();
-    let request = || process.manager().lock("slow").template("recovered");
+    let request = || {
+        process
+            .manager()
+            .lock(lockruntime::raw("slow").template("recovered"))
+    };
     let heal = async {
         sleep(SECOND * 35).await;
         process.heal();
@@ -256,7 +265,7 @@ async fn a_call_that_gives_up_long_after_the_backend_has_recovered_does_not_blam
         .wait(SECOND * 50)
         .once(HOUR)
         .on_interrupted(lockruntime::OnInterrupted::Run);
-    let once = once.run(async { Ok::<_, ()>(()) });
+    let once = once.run(async || Ok::<_, ()>(()));
     let (expired, dropped, once, ()) = tokio::join!(expiring, dropped, once, heal);
     assert_eq!(calls::variant(&expired.unwrap_err()), "WaitTimedOut");
     assert_eq!(calls::variant(&once.unwrap_err()), "WaitTimedOut");
@@ -324,7 +333,7 @@ async fn every_form_of_call_is_logged() {
     })
     .await;
     check("skip", async |locks| {
-        drop(locks.lock("form").run_or_skip(async {}).await)
+        drop(locks.lock("form").run_or_skip(async || {}).await)
     })
     .await;
     check("list", async |locks| {
@@ -382,7 +391,7 @@ async fn jobs_leaders_and_skipped_calls_are_counted_and_keep_their_own_line() {
 async fn contention_bad_keys_and_a_shutdown_are_neither_logged_nor_counted() {
     let (process, log) = start_virtual();
     let locks = process.manager();
-    let request = |key| locks.lock(key).template("healthy");
+    let request = |key| locks.lock(lockruntime::raw(key).template("healthy"));
     let guard = request("held").acquire().await.unwrap();
     let errors = [
         request("held").try_acquire().await,
@@ -436,12 +445,14 @@ async fn an_outage_that_every_call_waits_out_is_neither_logged_nor_counted() {
     let (process, log) = start_virtual();
     calls::connect(process.manager()).await;
     process.cut();
-    let request = process.manager().lock("patient").template("patient");
+    let request = process
+        .manager()
+        .lock(lockruntime::raw("patient").template("patient"));
     let heal = async {
         sleep(SECOND * 15).await;
         process.heal();
     };
-    tokio::join!(request.run(async {}), heal).0.unwrap();
+    tokio::join!(request.run(async || {}), heal).0.unwrap();
     assert_eq!(count_lines(&log, LINE), 0);
     assert_eq!(count("patient", ""), 0.0);
 }
@@ -455,7 +466,7 @@ async fn only_a_release_with_a_result_warns_when_it_is_given_up() {
             .lock("given-up")
             .once(SECOND * 60)
             .on_interrupted(lockruntime::OnInterrupted::Run);
-        let function = async {
+        let function = async || {
             process.cut();
             result
         };
@@ -477,7 +488,7 @@ async fn a_value_that_the_backend_keeps_refusing_is_given_up_with_a_warning() {
         .lock("refused-value")
         .once(HOUR)
         .on_interrupted(lockruntime::OnInterrupted::Run);
-    let large = async { Ok::<_, ()>("x".repeat(100_000)) };
+    let large = async || Ok::<_, ()>("x".repeat(100_000));
     once.run(large).await.unwrap().unwrap();
     timing::soon("the release is confirmed", locks.shutdown(HOUR)).await;
     let lines = logs::warnings_about(&["refused-value"]).concat();

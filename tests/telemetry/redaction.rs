@@ -3,6 +3,7 @@
 use lockruntime::backend::InterruptedKey;
 use lockruntime::{Event, LockError, LockManager, Redact, Resolution, distributed_lock};
 use tests::fault::Proxy;
+use tests::lookups::Lookups;
 use tests::server::manager_builder;
 use tests::{RedisServer, calls, logs, timing, wire};
 
@@ -24,8 +25,7 @@ async fn errors_and_logs_show_what_is_allowed() {
         let locks = server.manager_builder().redact(redact).build().unwrap();
         let key = format!("tax:{secret}");
         let guard = locks
-            .lock(&key)
-            .template("tax:<number>")
+            .lock(lockruntime::raw(&key).template("tax:<number>"))
             .acquire()
             .await
             .unwrap();
@@ -79,20 +79,20 @@ async fn every_method_that_takes_a_key_redacts_its_errors() {
         let builder = LockManager::builder().url(&server.url());
         let locks = builder.redact(redact).build().unwrap();
         for error in [
-            locks.stored_result(key).await.unwrap_err(),
-            locks.interrupted(key).await.unwrap_err(),
+            locks.result_ttl(key).await.unwrap_err(),
+            locks.mark_ttl(key).await.unwrap_err(),
             locks.forget_result(key).await.unwrap_err(),
             locks.snapshot(key).await.unwrap_err(),
             locks.evict(key, owner).await.unwrap_err(),
-            locks.resolve(key, ask()).await.unwrap_err(),
-            locks.resolve(entry(key), ask()).await.unwrap_err(),
+            locks.resolve(key, ask).await.unwrap_err(),
+            locks.resolve(entry(key), ask).await.unwrap_err(),
             locks.lock(key).acquire().await.unwrap_err(),
             locks.lock_all([key]).acquire().await.unwrap_err(),
         ] {
             assert_redacted(&error, redact);
             assert_eq!(error.key(), key);
         }
-        let invalid = locks.resolve(entry("{a@example.com}"), ask()).await;
+        let invalid = locks.resolve(entry("{a@example.com}"), ask).await;
         assert_redacted(&invalid.unwrap_err(), redact);
     }
 }
@@ -129,7 +129,7 @@ async fn a_failed_renewal_or_release_hides_a_key_that_the_server_quotes() {
     });
     let locks = builder.direct(false).build().unwrap();
     calls::connect(&locks).await;
-    let request = locks.lock(KEY).template("tax:<id>");
+    let request = locks.lock(lockruntime::raw(KEY).template("tax:<id>"));
     let mut guard = Some(request.acquire().await.unwrap());
     proxy.replace_in_replies("args beginning with", &format!("key {KEY} is bad"));
     proxy.refuse_requests(|request| request.is("EVALSHA"));

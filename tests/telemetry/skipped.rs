@@ -54,32 +54,44 @@ async fn an_error_from_one_calls_key_or_arguments_is_logged_each_time() {
     .await;
     assert_each_logged(locks, "interrupted", async |key| {
         let attempt = locks
-            .lock(key)
+            .lock(lockruntime::raw(key))
             .max_hold(Duration::from_millis(20))
             .once(HOUR)
             .on_interrupted(lockruntime::OnInterrupted::Run);
-        attempt.run(pending::<Result<(), ()>>()).await.unwrap_err();
+        attempt.run(pending::<Result<(), ()>>).await.unwrap_err();
         bill(key, 1).await;
     })
     .await;
     assert_each_logged(locks, "returned", async |key| {
         let other_type = locks
-            .lock(key)
+            .lock(lockruntime::raw(key))
             .once(HOUR)
             .on_interrupted(lockruntime::OnInterrupted::Run)
-            .run(ready(Ok::<u8, ()>(1)));
+            .run(|| ready(Ok::<u8, ()>(1)));
         other_type.await.unwrap().unwrap();
         once(key).await;
     })
     .await;
     assert_each_logged(locks, "permit", async |key| export(key, 0).await).await;
     assert_each_logged(locks, "setting", async |key| {
-        let _guard = locks.lock(key).permits(2).acquire().await.unwrap();
+        let _guard = locks
+            .lock(lockruntime::raw(key))
+            .permits(2)
+            .acquire()
+            .await
+            .unwrap();
         export(key, 3).await;
     })
     .await;
     assert_each_logged(locks, "deadlock", async |key| {
-        assert_eq!(locks.lock(key).run(plain(key)).await.unwrap(), None);
+        assert_eq!(
+            locks
+                .lock(lockruntime::raw(key))
+                .run(|| plain(key))
+                .await
+                .unwrap(),
+            None
+        );
     })
     .await;
 }

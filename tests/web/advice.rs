@@ -27,7 +27,11 @@ impl fmt::Display for AppError {
 async fn check(name: &str, success: u16, call: &dyn Fn() -> Answer) {
     let locks = LockManager::memory();
     let key = format!("secret:{name}");
-    let held = locks.lock(&key).try_acquire().await.expect("free");
+    let held = locks
+        .lock(lockruntime::raw(&key))
+        .try_acquire()
+        .await
+        .expect("free");
     let (status, body) = locks.scope(call()).await;
     let body = String::from_utf8_lossy(&body);
     assert_eq!(status, 409, "{name}");

@@ -41,7 +41,7 @@ async fn a_spawned_task_does_not_inherit_it() {
 async fn neither_a_manager_argument_nor_a_request_sets_it() {
     let locks = LockManager::memory();
     assert!(find_inside(&locks).await.unwrap().is_none());
-    let find = async { LockManager::current() };
+    let find = async || LockManager::current();
     assert!(locks.lock("request").run(find).await.unwrap().is_none());
 }
 

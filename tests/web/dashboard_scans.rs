@@ -9,9 +9,9 @@ use axum::Router;
 use axum::body::Body;
 use futures_util::future::join_all;
 use lockruntime::backend::{
-    AcquireReply, AcquireRequest, Backend, BoxFuture, Capabilities, HeartbeatReply,
+    AcquireReply, AcquireRequest, Backend, BoxFuture, Capabilities, Entry, HeartbeatReply,
     HeartbeatRequest, InterruptedList, Inventory, Listing, Notifier, ReleaseRequest, Released,
-    RenewRequest, Renewed, Replies, Snapshot, WithdrawRequest, Withdrawn,
+    RenewRequest, Renewed, Replaced, Replacement, Replies, Snapshot, WithdrawRequest, Withdrawn,
 };
 use lockruntime::testing::TestLocks;
 use lockruntime::web::Dashboard;
@@ -93,6 +93,14 @@ impl Backend for Slow {
     }
 
     fn withdraw(&self, _: WithdrawRequest) -> BoxFuture<Result<Withdrawn, BackendError>> {
+        Box::pin(pending())
+    }
+
+    fn read_result(&self, _: &str) -> BoxFuture<Result<Option<Entry>, BackendError>> {
+        Box::pin(pending())
+    }
+
+    fn replace_result(&self, _: &str, _: Replacement) -> BoxFuture<Result<Replaced, BackendError>> {
         Box::pin(pending())
     }
 

@@ -33,7 +33,11 @@ impl Shop {
     }
 
     async fn pay_with_guard(&self, keys: &[&str]) -> Result<(), LockError> {
-        let guard = self.locks.lock_all(keys.iter().copied()).acquire().await?;
+        let guard = self
+            .locks
+            .lock_all(keys.iter().map(lockruntime::raw))
+            .acquire()
+            .await?;
         self.charge();
         guard.release().await
     }
@@ -110,12 +114,12 @@ async fn resolve_does_not_deny_that_it_has_asked() {
             .lock("boleto")
             .once(Duration::from_secs(3_600))
             .on_interrupted(lockruntime::OnInterrupted::Run);
-        let failed = attempt.run(async {
+        let failed = attempt.run(async || {
             lockruntime::start_effect();
             Err::<(), _>("the bank has timed out")
         });
         assert!(failed.await.unwrap().is_err());
-        let ask = async {
+        let ask = async || {
             process.cut();
             Ok::<_, ()>(match is_done {
                 true => lockruntime::Resolution::Done(()),

@@ -42,7 +42,7 @@ pub(crate) async fn check_form(rival: &Rival, address: SocketAddr, key: &str) {
 
     let taken = rival
         .locks()
-        .lock(key)
+        .lock(lockruntime::raw(key))
         .try_acquire()
         .await
         .expect("it was released");

@@ -177,7 +177,10 @@ async fn a_shutdown_during_a_stream_does_not_let_the_handler_run_again() {
 async fn a_layer_that_refuses_starts_no_handler_on_a_redis_that_can_lose_its_data() {
     for framework in FRAMEWORKS {
         let server = RedisServer::start();
-        let builder = || tests::server::manager_builder(&server.url()).check_durability(true);
+        let builder = || {
+            tests::server::manager_builder(&server.url())
+                .durability(lockruntime::Durability::Checked)
+        };
         let refusing = asking(framework, builder().build().unwrap(), OnInterrupted::Refuse).await;
         let refused = refusing.post("/", "k", &[], "").await;
         refused.assert_problem(503, "urn:problem-type:lock-unavailable");

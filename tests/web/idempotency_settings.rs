@@ -176,8 +176,8 @@ async fn a_response_is_stored_if_its_handler_got_over_a_refusal_or_had_started()
         } else {
             let locks = LockManager::memory();
             let _held = locks.lock("inner").acquire().await.unwrap();
-            let inner = locks.lock("inner").max_waiters(0).run(ready(()));
-            let half_way = locks.lock("outer").run(inner).await.unwrap();
+            let inner = locks.lock("inner").max_waiters(0).run(|| ready(()));
+            let half_way = locks.lock("outer").run(|| inner).await.unwrap();
             half_way.unwrap_err().into()
         };
         Reply::whole(status.as_u16(), "")

@@ -29,13 +29,7 @@ struct Cache {
 impl Cache {
     async fn fill<F: Future>(&self, entry: u32, callback: F) -> Result<F::Output, LockError> {
         let locks = self.locks.clone();
-        let acquire = async move {
-            locks
-                .lock(&key!("cache:<entry>"))
-                .wait(WAIT)
-                .acquire()
-                .await
-        };
+        let acquire = async move { locks.lock(key!("cache:<entry>")).wait(WAIT).acquire().await };
         let guard = tokio::spawn(self.locks.scope(acquire)).await.unwrap()?;
         let value = callback.await;
         match guard.release().await {
@@ -49,7 +43,7 @@ impl Cache {
         entry: u32,
         callback: F,
     ) -> Result<F::Output, LockError> {
-        let _guard = self.locks.lock(&key!("cache:<entry>")).acquire().await?;
+        let _guard = self.locks.lock(key!("cache:<entry>")).acquire().await?;
         Ok(callback.await)
     }
 
@@ -161,7 +155,7 @@ async fn a_caller_that_is_dropped_while_the_task_waits_leaves_no_lock() {
     assert!(dropped.is_err());
     holder.release().await.unwrap();
     // This is much shorter than the lease.
-    request.wait(CHARGE).run(async {}).await.unwrap();
+    request.wait(CHARGE).run(async || {}).await.unwrap();
 }
 
 #[tokio::test(start_paused = true)]
@@ -183,7 +177,7 @@ async fn the_task_does_not_protect_the_callback_from_a_disconnect() {
     let request = app.call(Request::new(Body::empty()));
     assert!(tokio::time::timeout(CHARGE / 2, request).await.is_err());
     let next = process.manager().lock("cache:1").wait(CHARGE);
-    next.run(sleep(CHARGE)).await.unwrap();
+    next.run(|| sleep(CHARGE)).await.unwrap();
     assert_eq!(bank.started.load(SeqCst), 1);
     assert_eq!(bank.finished.load(SeqCst), 0);
 }
@@ -193,7 +187,7 @@ async fn a_guard_leaves_the_users_lock_current_and_reports_its_own_loss() {
     let process = TestLocks::new();
     let cache = new_cache(&process);
     let read_key = async || lockruntime::current().unwrap().key().to_string();
-    let user = process.manager().lock("account").run(async {
+    let user = process.manager().lock("account").run(async || {
         assert_eq!(cache.fill(1, read_key()).await.unwrap(), "account");
         let under_attribute = cache.fill_with_attribute(1, read_key()).await;
         assert_eq!(under_attribute.unwrap(), "cache:1");

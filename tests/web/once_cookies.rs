@@ -34,7 +34,7 @@ async fn as_value() -> Result<impl IntoResponse, LockError> {
 async fn store(locks: &LockManager, value: Value) -> Value {
     let request = locks.lock("cookie").once(Duration::from_secs(60));
     let request = request.on_interrupted(OnInterrupted::Run);
-    let done = request.run(async { Ok::<_, ()>(value) }).await;
+    let done = request.run(async || Ok::<_, ()>(value)).await;
     done.unwrap().unwrap().value
 }
 

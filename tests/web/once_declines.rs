@@ -11,6 +11,7 @@ use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use futures_util::stream;
 use lockruntime::{LockError, LockManager, distributed_lock, start_effect};
+use tests::lookups::Lookups;
 use tokio::sync::Notify;
 
 const DECLINED: StatusCode = StatusCode::PAYMENT_REQUIRED;
@@ -118,8 +119,8 @@ async fn decline_after(work: impl Future<Output = ()>) -> Result<StatusCode, Loc
 async fn is_stored(call: impl Future<Output = Result<StatusCode, LockError>>) -> bool {
     let locks = LockManager::memory();
     assert_eq!(locks.scope(call).await.unwrap(), DECLINED);
-    assert_eq!(locks.interrupted("pay").await.unwrap(), None);
-    locks.stored_result("pay").await.unwrap().is_some()
+    assert_eq!(locks.mark_ttl("pay").await.unwrap(), None);
+    locks.result_ttl("pay").await.unwrap().is_some()
 }
 
 #[tokio::test]
@@ -220,7 +221,7 @@ async fn a_decline_keeps_the_mark_of_an_earlier_attempt() {
     let locks = LockManager::memory();
     locks.scope(pay()).await.unwrap_err();
     assert_eq!(locks.scope(pay()).await.unwrap(), DECLINED);
-    assert!(locks.interrupted("pay").await.unwrap().is_some());
+    assert!(locks.mark_ttl("pay").await.unwrap().is_some());
 }
 
 #[tokio::test]
@@ -248,8 +249,8 @@ async fn a_response_that_is_dropped_while_its_body_is_read_follows_the_same_rule
             _ = locks.scope(pay(pays)) => panic!("the body has no end"),
             () = RESPONDED.notified() => {}
         }
-        locks.lock("pay").run(async {}).await.unwrap();
-        assert_eq!(locks.stored_result("pay").await.unwrap().is_some(), pays);
-        assert_eq!(locks.interrupted("pay").await.unwrap(), None);
+        locks.lock("pay").run(async || {}).await.unwrap();
+        assert_eq!(locks.result_ttl("pay").await.unwrap().is_some(), pays);
+        assert_eq!(locks.mark_ttl("pay").await.unwrap(), None);
     }
 }

@@ -112,7 +112,7 @@ mod axum {
         let request = locks.lock("value").once(Duration::from_secs(60));
         let request = request.on_interrupted(OnInterrupted::Run);
         let stored = request
-            .run(async { Ok::<_, ()>(Envelope { data: 0 }) })
+            .run(async || Ok::<_, ()>(Envelope { data: 0 }))
             .await;
         assert_eq!(stored.unwrap().unwrap().value.data, 1);
     }

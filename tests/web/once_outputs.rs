@@ -5,6 +5,7 @@ use std::sync::atomic::{AtomicU32, Ordering};
 
 use lockruntime::{LockError, LockManager, distributed_lock};
 use serde::{Deserialize, Serialize};
+use tests::lookups::Lookups;
 
 #[derive(Debug, Serialize, Deserialize)]
 struct Receipt {
@@ -34,7 +35,7 @@ macro_rules! check {
         assert_eq!((first.0, second.0), ($status, $status), "{name}");
         assert_eq!(bank.0.load(Ordering::SeqCst), $runs, "{name} with {status}");
         assert!($runs == 2 || first == second, "{name}: {first:?} and {second:?}");
-        assert_eq!(locks.interrupted("pay").await.unwrap(), None, "{name} with {status}");
+        assert_eq!(locks.mark_ttl("pay").await.unwrap(), None, "{name} with {status}");
     })+};
 }
 
@@ -140,7 +141,7 @@ mod axum {
             .lock("pay")
             .once(std::time::Duration::from_secs(60))
             .on_interrupted(lockruntime::OnInterrupted::Run);
-        let stored = stored.run(async { Ok::<_, ()>(String::new()) }).await;
+        let stored = stored.run(async || Ok::<_, ()>(String::new())).await;
         assert_eq!(stored.unwrap().unwrap().value, "Receipt { run: 1 }");
     }
 }

@@ -7,6 +7,7 @@ use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
 use futures_util::stream;
 use lockruntime::{LockManager, distributed_lock, start_effect};
+use tests::lookups::Lookups;
 use tokio::sync::Notify;
 
 #[tokio::test]
@@ -41,6 +42,6 @@ async fn a_refusal_that_is_dropped_while_its_body_is_read_is_no_success() {
         _ = locks.scope(pay()) => panic!("the body has no end"),
         () = RESPONDED.notified() => {}
     }
-    locks.lock("refusal").run(async {}).await.unwrap();
-    assert!(locks.stored_result("refusal").await.unwrap().is_none());
+    locks.lock("refusal").run(async || {}).await.unwrap();
+    assert!(locks.result_ttl("refusal").await.unwrap().is_none());
 }

@@ -255,18 +255,23 @@ async fn the_response_to_an_inner_refusal_says_that_work_has_begun() {
     let book = || locks.lock("ledger").try_acquire();
     let misused = locks
         .lock("order")
-        .run(
+        .run(|| {
             locks
                 .lock("order")
                 .once(day)
                 .on_interrupted(lockruntime::OnInterrupted::Run)
-                .run(async { Ok::<_, ()>(()) }),
-        )
+                .run(async || Ok::<_, ()>(()))
+        })
         .await;
     for (error, status, name, retry_after) in [
         (book().await.unwrap_err(), 409, "lock-busy", true),
         (
-            locks.lock("order").run(book()).await.unwrap().unwrap_err(),
+            locks
+                .lock("order")
+                .run(|| book())
+                .await
+                .unwrap()
+                .unwrap_err(),
             409,
             "lock-half-way",
             false,

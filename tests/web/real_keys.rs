@@ -37,7 +37,11 @@ async fn assert_locks(key: &str, call: impl Future<Output = Result<(), LockError
         .url("memory://")
         .wait(std::time::Duration::ZERO);
     let locks = builder.build().expect("a valid URL");
-    let _guard = locks.lock(key).acquire().await.expect("it is free");
+    let _guard = locks
+        .lock(lockruntime::raw(key))
+        .acquire()
+        .await
+        .expect("it is free");
     assert!(
         locks.scope(call).await.is_err_and(|error| error.is_busy()),
         "{key}"

@@ -12,6 +12,7 @@ use futures_util::{future, stream};
 use lockruntime::testing::TestLocks;
 use lockruntime::web::IdempotencyKeys;
 use lockruntime::{LockError, LockManager, OnInterrupted, distributed_lock};
+use tests::lookups::Lookups;
 use tower_service::Service;
 
 const DAY: Duration = Duration::from_secs(24 * 60 * 60);
@@ -53,7 +54,7 @@ async fn a_function_that_is_stopped_while_its_body_is_read_is_done() {
         "{again:?}"
     );
     assert_eq!(charges.load(Ordering::SeqCst), 1);
-    assert_eq!(manager.interrupted("slip").await.unwrap(), None);
+    assert_eq!(manager.mark_ttl("slip").await.unwrap(), None);
 }
 
 #[tokio::test(start_paused = true)]
@@ -61,15 +62,15 @@ async fn the_response_of_an_inner_function_does_not_end_the_outer_one() {
     let (locks, charges) = (TestLocks::new(), AtomicU32::new(0));
     let manager = locks.manager();
     let outer = manager.lock("order").max_hold(Duration::from_secs(1));
-    let function = async { slip(&charges, false).await.map(drop) };
+    let function = async || slip(&charges, false).await.map(drop);
     outer
         .once(DAY)
         .on_interrupted(lockruntime::OnInterrupted::Run)
         .run(function)
         .await
         .unwrap_err();
-    assert_eq!(manager.stored_result("order").await.unwrap(), None);
-    assert!(manager.interrupted("order").await.unwrap().is_some());
+    assert_eq!(manager.result_ttl("order").await.unwrap(), None);
+    assert!(manager.mark_ttl("order").await.unwrap().is_some());
 }
 
 #[tokio::test(start_paused = true)]

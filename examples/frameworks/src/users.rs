@@ -29,12 +29,11 @@ pub async fn sign_up_all(names: Vec<String>) -> Result<(), Error> {
         return Ok(()); // `lock_all` rejects an empty list.
     }
     let locks = LockManager::current().ok_or("no lock manager is set")?;
-    let keys: Vec<String> = names.iter().map(|name| key!("user:<name>")).collect();
     locks
-        .lock_all(keys.iter().map(String::as_str))
+        .lock_all(names.iter().map(|name| key!("user:<name>")))
         .wait(Duration::from_secs(5))
         .max_hold(Duration::from_secs(14))
-        .run(async {
+        .run(async || {
             for name in &names {
                 db::insert_if_absent(name).await?;
             }

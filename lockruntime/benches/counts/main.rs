@@ -80,7 +80,11 @@ impl Caller {
             Self::Raw(floor) => floor.pair(&format!("boleto:{id}")).await,
             Self::Guard(manager) => {
                 let key = format!("boleto:{id}");
-                let guard = manager.lock(&key).acquire().await.expect("it is free");
+                let guard = manager
+                    .lock(lockruntime::raw(&key))
+                    .acquire()
+                    .await
+                    .expect("it is free");
                 guard.release().await.expect("the lock is held");
             }
             Self::Attribute(manager) => pay(manager, id).await.expect("it is free"),

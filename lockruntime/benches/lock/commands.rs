@@ -54,11 +54,11 @@ pub(crate) fn run(bench: &mut Bench) {
         let burst = job(Work::Burst, "bench-held", TASKS, Duration::ZERO);
         let waiting = if ours {
             let (manager, runtime) = (manager(&server.address()), &bench.runtime);
-            let guard = runtime.block_on(manager.lock(&burst.key).acquire());
+            let guard = runtime.block_on(manager.lock(lockruntime::raw(&burst.key)).acquire());
             let guard = guard.expect("the lock is free");
             driver.send(&burst);
             let waiting = while_waiting(&monitor);
-            let snapshot = runtime.block_on(manager.snapshot(&burst.key));
+            let snapshot = runtime.block_on(manager.snapshot(lockruntime::raw(&burst.key)));
             let queued = snapshot.expect("the server runs").waiting.len();
             assert_eq!(queued, TASKS, "all wait for this lock");
             drop(runtime.block_on(guard.release()));
@@ -149,7 +149,9 @@ fn crowd(bench: &mut Bench) {
         start: Duration::ZERO,
     };
     let manager = manager(&server.address());
-    let guard = manager.lock(&burst.key).lease(Duration::from_secs(600));
+    let guard = manager
+        .lock(lockruntime::raw(&burst.key))
+        .lease(Duration::from_secs(600));
     let guard = bench.runtime.block_on(guard.acquire());
     let _guard = guard.expect("the lock is free");
     let mut drivers: Vec<_> = (0..processes)

@@ -79,7 +79,12 @@ impl Locks for Contender {
             }
             Self::Guard(manager) => {
                 let guard = loop {
-                    if let Ok(guard) = manager.lock(key).lease(LEASE).acquire().await {
+                    if let Ok(guard) = manager
+                        .lock(lockruntime::raw(key))
+                        .lease(LEASE)
+                        .acquire()
+                        .await
+                    {
                         break guard;
                     }
                 };
@@ -135,7 +140,7 @@ impl GuardLock for Ours {
 
     async fn acquire(&self, key: &str) -> LockGuard {
         loop {
-            let request = self.manager.lock(key).lease(self.lease);
+            let request = self.manager.lock(lockruntime::raw(key)).lease(self.lease);
             if let Ok(guard) = request.acquire().await {
                 return guard;
             }

@@ -12,13 +12,15 @@ use crate::work::micros;
 pub(crate) fn run(bench: &mut Bench) {
     let (server, memory) = (tests::RedisServer::start(), LockManager::memory());
     let redis = LockManager::from_url(&server.url()).expect("the test server's address is valid");
-    let keys: Vec<_> = (0..10_000).map(|number| format!("item:{number}")).collect();
-    let names = |count| keys.iter().take(count).map(String::as_str);
+    let keys: Vec<_> = (0..10_000)
+        .map(|number| lockruntime::key!("item:<number>"))
+        .collect();
+    let names = |count| keys.iter().take(count);
     for (who, locks) in [("in memory", &memory), ("on Redis", &redis)] {
         growth(bench, "10,000 keys over 1,000", who, 1_000, async |count| {
             locks
                 .lock_all(names(count))
-                .run(async {})
+                .run(async || {})
                 .await
                 .expect("they are free");
         });
@@ -29,8 +31,8 @@ pub(crate) fn run(bench: &mut Bench) {
         "in memory",
         1_000,
         async |count| {
-            let nested = memory.lock_all(names(count)).run(async {});
-            let both = memory.lock_all(names(count)).run(nested).await;
+            let nested = memory.lock_all(names(count)).run(async || {});
+            let both = memory.lock_all(names(count)).run(|| nested).await;
             both.flatten().expect("they are free");
         },
     );
@@ -45,10 +47,10 @@ pub(crate) fn run(bench: &mut Bench) {
     );
 }
 
-async fn descend(locks: &LockManager, keys: &[String]) {
+async fn descend(locks: &LockManager, keys: &[lockruntime::Key]) {
     if let [key, rest @ ..] = keys {
         let inner = Box::pin(descend(locks, rest));
-        locks.lock(key).run(inner).await.expect("it is free");
+        locks.lock(key).run(|| inner).await.expect("it is free");
     }
 }
 

@@ -51,7 +51,10 @@ async fn overload(callers: usize, lease: Duration, length: Duration) -> Run {
     let locks = locks.build().expect("the test server's URL is valid");
     let mut held = Vec::new();
     for job in 0..HELD {
-        let guard = locks.lock(&format!("job:{job}")).acquire().await;
+        let guard = locks
+            .lock(lockruntime::raw(format!("job:{job}")))
+            .acquire()
+            .await;
         held.push(guard.expect("the lock is free"));
     }
     server.slow_down(PAUSE);
@@ -69,12 +72,12 @@ async fn overload(callers: usize, lease: Duration, length: Duration) -> Run {
 async fn keep_paying(locks: LockManager, caller: usize, paid: Arc<AtomicUsize>) {
     for call in 0..u64::MAX {
         let key = format!("boleto:{caller}:{call}");
-        let payment = async {
+        let payment = async || {
             tokio::time::sleep(Duration::from_millis(10)).await;
             Ok::<u64, ()>(call)
         };
         let request = locks
-            .lock(&key)
+            .lock(lockruntime::raw(&key))
             .once(Duration::from_secs(3_600))
             .on_interrupted(lockruntime::OnInterrupted::Run);
         if request.run(payment).await.is_ok() {

@@ -71,7 +71,7 @@ async fn pairs(manager: &LockManager) -> Samples {
         let key = format!("bench:quorum:{}", pair % 7);
         let begin = Instant::now();
         let guard = manager
-            .lock(&key)
+            .lock(lockruntime::raw(&key))
             .acquire()
             .await
             .expect("a majority is there");

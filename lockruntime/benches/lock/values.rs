@@ -61,9 +61,11 @@ where
 {
     let key = format!("boleto:{id}");
     let start = Instant::now();
-    let once = manager.lock(&key).once(Duration::from_secs(60));
+    let once = manager
+        .lock(lockruntime::raw(&key))
+        .once(Duration::from_secs(60));
     let call = once.on_interrupted(OnInterrupted::Run);
-    let done = call.run(async { Ok::<_, LockError>(value) }).await;
+    let done = call.run(async || Ok::<_, LockError>(value)).await;
     let took = start.elapsed();
     assert!(!done.expect("it is free").expect("a value").replayed);
     took

@@ -47,5 +47,9 @@ pub(crate) async fn run(
 }
 
 pub(crate) async fn is_locked(locks: &LockManager, key: &str) -> Result<bool, Error> {
-    Ok(locks.snapshot(&format!("key:{key}")).await?.held.is_some())
+    Ok(locks
+        .snapshot(lockruntime::raw(format!("key:{key}")))
+        .await?
+        .held
+        .is_some())
 }

@@ -269,11 +269,10 @@ impl CallSpec {
 
     /// The error of a call with a mistake in the program, which no other input would avoid.
     pub(crate) fn misused(&self, reason: &str) -> LockError {
-        LockError::InvalidKey {
-            template: self.key.shown().into(),
+        LockError::Misuse {
+            key: self.key.clone(),
             mode: self.mode,
             reason: reason.to_owned(),
-            misused: true,
         }
     }
 

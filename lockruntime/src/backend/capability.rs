@@ -1,6 +1,7 @@
 //! What a backend can do.
 
 use std::hash::{DefaultHasher, Hash, Hasher};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use crate::options::LONGEST_LEASE;
@@ -26,14 +27,41 @@ pub struct Capabilities {
     pub longest_lease: Duration,
     /// These travel here, because even a user's wrapper of a backend forwards its capabilities.
     pub(crate) url_names: UrlNames,
+    pub(crate) is_postgres: bool,
 }
 
-/// The `app` and `env` in the URL of `backend_from_url`.
+/// The `app` and `env` in the URL of `backend_from_url`, and whether a manager has that backend.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct UrlNames {
     pub(crate) app: Option<NameHash>,
     pub(crate) environment: Option<NameHash>,
+    /// `None` if the backend isn't from `backend_from_url`.
+    pub(crate) first_use: Option<FirstUse>,
 }
+
+/// Whether a manager has taken a backend. Each leaks one byte, because [`Capabilities`] is `Copy`.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct FirstUse(&'static AtomicBool);
+
+impl FirstUse {
+    pub(crate) fn new() -> Self {
+        Self(Box::leak(Box::default()))
+    }
+
+    /// Only succeeds once.
+    pub(crate) fn try_claim(self) -> bool {
+        !self.0.swap(true, Ordering::Relaxed)
+    }
+}
+
+/// Two backends with the same features have equal capabilities.
+impl PartialEq for FirstUse {
+    fn eq(&self, _: &Self) -> bool {
+        true
+    }
+}
+
+impl Eq for FirstUse {}
 
 /// Stands for a name, because [`Capabilities`] is `Copy`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -63,7 +91,9 @@ impl Capabilities {
             url_names: UrlNames {
                 app: None,
                 environment: None,
+                first_use: None,
             },
+            is_postgres: false,
         }
     }
 }

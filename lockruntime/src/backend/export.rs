@@ -1,4 +1,4 @@
-//! The requests that read results. These types can't be named outside the crate.
+//! The requests that read results. Only [`Entry`] and [`Content`] can be named outside the crate.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -72,6 +72,26 @@ pub struct Entry {
 }
 
 impl Entry {
+    /// Creates the entry of a stored result, whose TTL counts from now.
+    #[must_use]
+    pub fn result(record: &str, result: StoredResult) -> Self {
+        Self::of_result(record, result.text, clock::now() + result.keep)
+    }
+
+    /// Creates the entry of a lock that has marks, and no result. `remaining` is the time until the
+    /// last of them expires. Set `is_running` if one of them is the holder's, and `label` if you
+    /// keep labels.
+    #[must_use]
+    pub fn mark(record: &str, remaining: Duration) -> Self {
+        Self {
+            key: record.to_owned(),
+            content: Content::Mark,
+            label: MarkLabel::default(),
+            is_running: false,
+            ends: clock::now() + remaining,
+        }
+    }
+
     pub(crate) fn of_result(key: &str, text: Arc<[u8]>, ends: Moment) -> Self {
         Self {
             key: key.to_owned(),
@@ -102,6 +122,7 @@ impl Entry {
 
 /// The content of an [`Entry`].
 #[derive(Debug)]
+#[non_exhaustive]
 pub enum Content {
     /// A result, with its function's name and its fingerprint.
     Result(Arc<[u8]>),

@@ -2,6 +2,7 @@
 
 use std::time::{Duration, SystemTime};
 
+use crate::key::{IntoKey, Key, ListedMark};
 use crate::os::clock::{self, Moment};
 
 /// How much later a mark can seem to end than its entry says, through rounding and clock drift.
@@ -81,8 +82,22 @@ impl InterruptedKey {
     pub fn values(&self) -> Option<Vec<String>> {
         crate::key::decode(&self.key)
     }
+}
 
-    /// Whether this entry's mark is the one that has just been read with this `ttl`, by a request
+#[diagnostic::do_not_recommend]
+impl IntoKey for InterruptedKey {
+    fn into_key(self) -> Key {
+        let mark = ListedMark {
+            remaining: self.remaining,
+            ends: self.ends,
+            is_listed: self.is_listed,
+        };
+        Key::of_entry(&self.key, Some(mark))
+    }
+}
+
+impl ListedMark {
+    /// Whether this is the mark that has just been read with this `ttl`, by a request
     /// that was sent at `asked_at`.
     pub(crate) fn is_same_mark(&self, asked_at: Moment, ttl: Duration) -> bool {
         let ends_later = ttl > self.remaining || asked_at + ttl > self.ends + CLOCK_SLACK;

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::Held;
+use crate::key::{IntoKey, Key};
 
 /// Which locks to list.
 #[derive(Clone, Debug)]
@@ -96,7 +97,8 @@ impl From<Vec<Listed>> for Inventory {
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Listed {
-    /// The key, without the record's prefix.
+    /// The key, without the record's prefix. It is already escaped, so pass the whole entry to a
+    /// method that takes a key.
     pub key: String,
     /// Who holds the lock.
     pub state: LockState,
@@ -104,6 +106,13 @@ pub struct Listed {
     pub waiting: u64,
     /// How long each of the first fifty tickets has waited, with the longest wait first.
     pub waits: Vec<Duration>,
+}
+
+#[diagnostic::do_not_recommend]
+impl IntoKey for Listed {
+    fn into_key(self) -> Key {
+        Key::of_entry(&self.key, None)
+    }
 }
 
 impl Listed {

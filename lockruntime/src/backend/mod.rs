@@ -16,8 +16,6 @@
 //!
 //! To wrap a built-in backend, get it from [`backend_from_url`](crate::backend_from_url), and
 //! forward every method, including those with a default.
-//! [`LockManager::result`](crate::LockManager::result) and `update_result` fail on a backend of your
-//! own, including such a wrapper.
 //!
 //! # The contract
 //!
@@ -179,7 +177,7 @@ pub(crate) mod patience;
 #[cfg(feature = "postgres-no-provider")]
 pub mod postgres;
 #[cfg(feature = "redis")]
-pub mod redis;
+pub(crate) mod redis;
 mod replacement;
 mod reply;
 mod request;
@@ -194,16 +192,16 @@ use std::time::{Duration, SystemTime};
 pub use caller_connection::CallerConnections;
 pub(crate) use caller_connection::{CallerConnection, FindConnection, Pending, Repeat};
 pub use capability::Capabilities;
-pub(crate) use capability::{NameHash, UrlNames};
+pub(crate) use capability::{FirstUse, NameHash, UrlNames};
 pub use durability::DurabilityProof;
-#[cfg(any(feature = "postgres-no-provider", feature = "redis"))]
-use durability::Proof;
-use export::{Entry, Export, Exported};
+pub(crate) use durability::Proof;
+pub use export::{Content, Entry};
+use export::{Export, Exported};
 pub use interrupted::{InterruptedKey, InterruptedList};
 pub use listing::{Check, CheckState, Inventory, Listed, Listing, LockState, ServerInfo};
 pub use notifier::{Handoff, Notification, Notifier};
 pub(crate) use patience::Patience;
-pub(crate) use replacement::{Replaced, Replacement};
+pub use replacement::{Replaced, Replacement};
 pub use reply::{AcquireReply, Acquired, HeartbeatReply, Released, Renewed, Withdrawn};
 pub(crate) use request::StoreDate;
 pub use request::{
@@ -292,7 +290,7 @@ pub trait Backend: fmt::Debug + Send + Sync + 'static {
     ///
     /// Return [`BackendErrorKind::Unsupported`] if the server can lose them, and say what to change.
     /// The call fails with any error that you return. If you have no answer yet, you may wait for
-    /// one: the manager drops the future in time, and the call's error is then retryable.
+    /// one: the manager drops the future in time, and the call's error is then temporary.
     ///
     /// Each call that the latest proof doesn't cover runs this check, while it holds its lock.
     fn check_durability(&self, record: &str) -> BoxFuture<Result<DurabilityProof, BackendError>> {
@@ -304,7 +302,8 @@ pub trait Backend: fmt::Debug + Send + Sync + 'static {
 
     /// Fails if the backend may have lost its data, so that a key without a mark proves nothing.
     /// Each call with `on_mark = "refuse"` asks this after it has found no mark, unless its manager
-    /// has `check_durability(false)`. With [`Capabilities::marks`], you must implement it. If you
+    /// has `Durability::Off`, and with `Durability::Provider`, so does each call with
+    /// `on_interrupted = "refuse"`. With [`Capabilities::marks`], you must implement it. If you
     /// can't notice a loss, return `Ok`.
     fn check_data_loss(&self) -> BoxFuture<Result<(), BackendError>> {
         Box::pin(std::future::ready(require_no_marks(
@@ -358,13 +357,16 @@ pub trait Backend: fmt::Debug + Send + Sync + 'static {
 
     /// Returns the remaining TTL of this lock's stored result, or `None` if no result is stored. If
     /// `forget` is `true`, also deletes the result, and the [marks](self#marks) of interrupted
-    /// attempts.
+    /// attempts. With [`Capabilities::once`], you must implement it.
     fn result(
         &self,
         record: &str,
         forget: bool,
     ) -> BoxFuture<Result<Option<Duration>, BackendError>> {
         let _ = (record, forget);
+        if self.capabilities().once {
+            return Box::pin(std::future::ready(Err(lacks_method("`once`", "result"))));
+        }
         Box::pin(std::future::ready(Ok(None)))
     }
 
@@ -384,27 +386,28 @@ pub trait Backend: fmt::Debug + Send + Sync + 'static {
         Box::pin(std::future::ready(Ok(None)))
     }
 
-    /// Reads a stored result, or else the marks, whoever holds the lock. Only for
-    /// backends of this crate.
-    #[doc(hidden)]
-    fn read_result(&self, record: &str) -> BoxFuture<Result<Option<Entry>, BackendError>> {
-        let _ = record;
-        let what = "reading results, which needs one Redis, Sentinel, Cluster, PostgreSQL or memory \
-                    without a wrapper; for `within` and `transaction`, use the methods that end \
-                    with `_in`";
-        Box::pin(std::future::ready(Err(unsupported(what))))
-    }
+    /// Returns this lock's stored result, or else its [marks](self#marks), or `None` if it has
+    /// neither. [`LockManager::result`](crate::LockManager::result) and the status of jobs rely on
+    /// it.
+    ///
+    /// This must be read-only, and see the result and the marks at one moment, whoever holds the
+    /// lock. Unlike [`mark`](Self::mark), it includes the mark of a running attempt. Build the reply
+    /// with [`Entry::result`] or [`Entry::mark`]. A wrapper forwards it, and a backend without
+    /// [`Capabilities::once`] returns [`BackendErrorKind::Unsupported`].
+    fn read_result(&self, record: &str) -> BoxFuture<Result<Option<Entry>, BackendError>>;
 
-    /// Replaces a stored result atomically, and keeps its TTL. Only for backends of this crate.
-    #[doc(hidden)]
+    /// Replaces this lock's stored result atomically, if it still has the bytes of
+    /// [`Replacement::old`] and nobody holds the lock.
+    /// [`LockManager::update_result`](crate::LockManager::update_result) relies on it.
+    ///
+    /// The result keeps its TTL, and a missing one is never created. Reply only when the change is
+    /// stored. A wrapper forwards it, and a backend without [`Capabilities::once`] returns
+    /// [`BackendErrorKind::Unsupported`].
     fn replace_result(
         &self,
         record: &str,
         replacement: Replacement,
-    ) -> BoxFuture<Result<Replaced, BackendError>> {
-        drop((record, replacement));
-        Box::pin(std::future::ready(Err(unsupported("replacing results"))))
-    }
+    ) -> BoxFuture<Result<Replaced, BackendError>>;
 
     /// Waits until a failover would keep all that is stored, whether or not
     /// [`check_durability`](Self::check_durability) has passed. Tools that restore results rely on
@@ -451,14 +454,25 @@ fn unsupported(what: &str) -> BackendError {
     BackendError::new(BackendErrorKind::Unsupported, message)
 }
 
+/// The reply of a backend that stores no results to a request about one.
+fn refuse_results<T: Send + 'static>() -> BoxFuture<Result<T, BackendError>> {
+    let what = "reading results, which needs one Redis, Sentinel, Cluster, PostgreSQL or memory; \
+                for `within` and `transaction`, use the methods that end with `_in`";
+    Box::pin(std::future::ready(Err(unsupported(what))))
+}
+
 /// For a default that would tell a caller that its payment is safe.
 fn require_no_marks(backend: &(impl Backend + ?Sized), method: &str) -> Result<(), BackendError> {
     if !backend.capabilities().marks {
         return Ok(());
     }
+    Err(lacks_method("marks", method))
+}
+
+fn lacks_method(capability: &str, method: &str) -> BackendError {
     let message = format!(
-        "this backend declares marks, but lacks Backend::{method}; implement that method, or in a \
+        "this backend declares {capability}, but lacks Backend::{method}; implement that method, or in a \
          wrapper, forward it to the inner backend"
     );
-    Err(BackendError::new(BackendErrorKind::Unsupported, message))
+    BackendError::new(BackendErrorKind::Unsupported, message)
 }

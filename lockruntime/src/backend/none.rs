@@ -5,8 +5,9 @@ use std::time::Duration;
 
 use super::{
     AcquireReply, AcquireRequest, Backend, BackendError, BackendErrorKind, BoxFuture, Capabilities,
-    HeartbeatReply, HeartbeatRequest, InterruptedList, Listing, Notifier, ReleaseRequest, Released,
-    RenewRequest, Renewed, Replies, Snapshot, WithdrawRequest, Withdrawn,
+    Entry, HeartbeatReply, HeartbeatRequest, InterruptedList, Listing, Notifier, ReleaseRequest,
+    Released, RenewRequest, Renewed, Replaced, Replacement, Replies, Snapshot, WithdrawRequest,
+    Withdrawn, refuse_results,
 };
 use crate::error::ConfigError;
 use crate::net::lock_url::{self, LockUrl};
@@ -80,6 +81,18 @@ impl Backend for NoStorage {
 
     fn mark(&self, _: &str) -> BoxFuture<Result<Option<Duration>, BackendError>> {
         Box::pin(ready(Ok(None)))
+    }
+
+    fn result(&self, _: &str, _: bool) -> BoxFuture<Result<Option<Duration>, BackendError>> {
+        Box::pin(ready(Ok(None)))
+    }
+
+    fn read_result(&self, _: &str) -> BoxFuture<Result<Option<Entry>, BackendError>> {
+        refuse_results()
+    }
+
+    fn replace_result(&self, _: &str, _: Replacement) -> BoxFuture<Result<Replaced, BackendError>> {
+        refuse_results()
     }
 
     fn snapshot(&self, _: &str) -> BoxFuture<Result<Snapshot, BackendError>> {

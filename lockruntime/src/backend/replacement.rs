@@ -1,10 +1,10 @@
-//! The request behind `update_result` and `lockctl resolve --replace`. These types can't be named
-//! outside the crate.
+//! The request behind `update_result` and `lockctl resolve --replace`.
 
 use std::sync::Arc;
 
 /// A result that takes the place of another one.
 #[derive(Debug)]
+#[non_exhaustive]
 pub struct Replacement {
     /// The result that must still be stored.
     pub old: Arc<[u8]>,
@@ -12,8 +12,20 @@ pub struct Replacement {
     pub new: Arc<[u8]>,
 }
 
+impl Replacement {
+    /// Creates a request, for backend tests.
+    #[must_use]
+    pub fn new(old: &[u8], new: &[u8]) -> Self {
+        Self {
+            old: old.into(),
+            new: new.into(),
+        }
+    }
+}
+
 /// What a request to replace a result has found.
 #[derive(Debug)]
+#[non_exhaustive]
 pub enum Replaced {
     /// The new result is stored.
     Done,

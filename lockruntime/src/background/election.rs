@@ -14,6 +14,7 @@ use super::task::{catch_panic, is_bad_setting, report_unreached};
 use super::term::LeaderTerm;
 use crate::call::nesting;
 use crate::error::{LockError, LossReason};
+use crate::key::Key;
 use crate::manager::{LockManager, LockRequest};
 use crate::os::clock;
 use crate::os::mutex::lock;
@@ -29,13 +30,15 @@ const GAUGE_INTERVAL: Duration = Duration::from_secs(5);
 #[derive(Clone, Debug)]
 pub(super) struct Election {
     pub(super) locks: LockManager,
+    /// The key's name in logs and metrics.
     pub(super) key: &'static str,
+    pub(super) lock_key: Key,
     pub(super) lease: Duration,
 }
 
 impl Election {
     pub(super) fn request(&self) -> LockRequest<'_> {
-        let request = self.locks.lock(self.key).template(self.key).with_own_log();
+        let request = self.locks.lock(&self.lock_key).with_own_log();
         request.lease(self.lease).endless().without_queue_limits()
     }
 
@@ -82,7 +85,7 @@ impl Election {
     async fn serve_term<D: Duty>(&self, stop: &Stop, duty: &mut D) -> Result<(), LockError> {
         let started = OnceLock::new();
         let work = self.lead(stop, duty, &started);
-        let term = pin!(catch_panic(self.request().run(work)));
+        let term = pin!(catch_panic(self.request().run(|| work)));
         let outcome = match select(term, pin!(stop.requested())).await {
             Either::Left((outcome, _)) => outcome,
             Either::Right(((), term)) if started.get().is_some() => term.await,

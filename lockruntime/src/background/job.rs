@@ -17,6 +17,7 @@ use super::stop::Stop;
 use super::task::{catch_panic, is_bad_setting, report_unreached, run_in_task};
 use crate::call::nesting;
 use crate::error::{ConfigError, LockError};
+use crate::key::{IntoKey, Key};
 use crate::manager::LockManager;
 use crate::os::clock::{self, Moment};
 use crate::os::mutex::lock;
@@ -80,10 +81,12 @@ impl LockManager {
     /// assert_eq!(runs.try_iter().count(), 3);
     /// # }
     /// ```
-    pub fn every(&self, key: &'static str, period: Duration) -> JobRequest {
+    pub fn every(&self, key: impl IntoKey, period: Duration) -> JobRequest {
+        let lock_key = key.into_key();
         JobRequest {
             locks: self.clone(),
-            key,
+            key: lock_key.name(),
+            lock_key,
             period,
             offset: Duration::ZERO,
             lease: None,
@@ -98,6 +101,7 @@ impl LockManager {
 pub struct JobRequest {
     locks: LockManager,
     key: &'static str,
+    lock_key: Key,
     period: Duration,
     offset: Duration,
     lease: Option<Duration>,
@@ -254,7 +258,7 @@ impl JobRequest {
         R: Future<Output = Result<(), E>>,
         E: Display,
     {
-        let work = async {
+        let work = async || {
             // A call still gets its lock while a server drains (invariant 1).
             let Some(lock) = nesting::current().filter(|_| !stop.is_requested()) else {
                 return Err(Outcome::Skipped);
@@ -283,8 +287,11 @@ impl JobRequest {
         let default_lease = self.locks.default_lease().min(longest_lease);
         let lease = self.lease.unwrap_or(default_lease);
         // Both locks are `endless`, because `warn_after` alone would report every long run as stuck.
-        let exclusive = async {
-            let request = self.locks.lock(self.key).template(self.key).lease(lease);
+        let exclusive = async || {
+            let request = self
+                .locks
+                .lock(self.lock_key.clone().template(self.key))
+                .lease(lease);
             // Waiting for this release could outlast the period's lease, and lose a finished run.
             let request = request.release_in_background();
             let mut request = request.with_own_log().endless().stuck_after(self.period);
@@ -296,8 +303,8 @@ impl JobRequest {
                 Err(error) => Err(Outcome::NotLocked(error)),
             }
         };
-        let key = format!("{}:{period}", self.key);
-        let request = self.locks.lock(&key).template(intern_template(self.key));
+        let key = self.lock_key.with_suffix(&format!(":{period}"));
+        let request = self.locks.lock(key.template(intern_template(self.key)));
         let request = request.with_own_log();
         let once = request.endless().lease(lease).once(self.period * 2);
         match once.for_period().try_run(exclusive).await {

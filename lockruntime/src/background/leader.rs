@@ -15,6 +15,7 @@ use super::task::{run_in_task, spawn_loop};
 use super::term::LeaderTerm;
 use crate::error::ConfigError;
 use crate::guard::HeldLock;
+use crate::key::IntoKey;
 use crate::manager::LockManager;
 use crate::os::clock;
 
@@ -60,11 +61,14 @@ impl LockManager {
     /// [`campaign`]: LeaderRequest::campaign
     /// [`run`]: LeaderRequest::run
     /// [`run_term`]: LeaderRequest::run_term
-    pub fn leader(&self, key: &'static str) -> LeaderRequest {
+    pub fn leader(&self, key: impl IntoKey) -> LeaderRequest {
+        let key = key.into_key();
+        let name = key.name();
         LeaderRequest {
             election: Election {
                 locks: self.clone(),
-                key,
+                key: name,
+                lock_key: key.template(name),
                 lease: self.default_lease(),
             },
             timeout: None,

@@ -78,7 +78,7 @@ pub(super) fn report_unreached(locks: &LockManager, error: LockError) -> LockErr
 pub(super) fn is_bad_setting(error: &LockError) -> bool {
     matches!(
         error,
-        LockError::InvalidKey { .. } | LockError::InvalidLease { .. }
+        LockError::InvalidKey { .. } | LockError::InvalidLease { .. } | LockError::Misuse { .. }
     )
 }
 

@@ -4,7 +4,7 @@ use std::io;
 
 use super::Screen;
 use super::args::StorageArguments;
-use crate::key::is_deceptive;
+use crate::deceptive::is_deceptive;
 use crate::net::lock_url::slipped;
 use crate::report::Advice;
 pub(super) use crate::report::word;

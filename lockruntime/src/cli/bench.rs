@@ -5,6 +5,7 @@ use std::time::Duration;
 use super::render::{Tone, cell, table, toned};
 use super::{Outcome, SUCCESS, Screen};
 use crate::error::LockError;
+use crate::key::{Key, raw};
 use crate::manager::LockManager;
 use crate::os::clock;
 
@@ -20,7 +21,10 @@ pub(super) async fn bench(
     screen: &mut Screen<'_>,
 ) -> Outcome {
     crate::telemetry::silence_stderr();
-    let key = format!("lockctl-bench:{:016x}", crate::os::identity::random());
+    let key = raw(format!(
+        "lockctl-bench:{:016x}",
+        crate::os::identity::random()
+    ));
     let count = count.max(1);
     let cycles = cycles(managers[0], &key, count).await?;
     let handoffs = handoffs(managers, &key, count.min(HANDOFFS)).await?;
@@ -59,7 +63,7 @@ pub(super) async fn bench(
 }
 
 /// Acquires and releases a free lock.
-async fn cycles(locks: &LockManager, key: &str, count: u32) -> Result<Vec<Duration>, LockError> {
+async fn cycles(locks: &LockManager, key: &Key, count: u32) -> Result<Vec<Duration>, LockError> {
     let mut times = Vec::new();
     for round in 0..count + count / 10 {
         let begin = clock::now();
@@ -76,7 +80,7 @@ async fn cycles(locks: &LockManager, key: &str, count: u32) -> Result<Vec<Durati
 /// Measures from the start of a release until the waiter has the lock.
 async fn handoffs(
     [first, second]: [&LockManager; 2],
-    key: &str,
+    key: &Key,
     count: u32,
 ) -> Result<Vec<Duration>, LockError> {
     let mut times = Vec::new();

@@ -32,7 +32,6 @@ pub(super) async fn change(
             "env": environment,
             "server": before.as_ref().map(|state| &state.server),
             "database": locks.database_name(),
-            "wasStopped": before.as_ref().is_some_and(|state| !state.is_declared()),
         });
         writeln!(screen.out, "{}", render::json(&value))?;
         return Ok(SUCCESS);

@@ -140,7 +140,10 @@ impl From<crate::error::BackendError> for Stop {
 
 impl From<crate::error::LockError> for Stop {
     fn from(error: crate::error::LockError) -> Self {
-        let misused = matches!(error, crate::error::LockError::InvalidKey { .. });
+        let misused = matches!(
+            error,
+            crate::error::LockError::InvalidKey { .. } | crate::error::LockError::Misuse { .. }
+        );
         Self::Failed(
             explain(&error),
             if misused { USAGE_ERROR } else { NO_REPLY },

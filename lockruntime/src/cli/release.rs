@@ -5,7 +5,7 @@ use super::render;
 use super::{NOT_HELD, Outcome, SUCCESS, Screen, Stop, USAGE_ERROR, advice};
 use crate::backend::Released;
 use crate::key::LockKey;
-use crate::manager::LockManager;
+use crate::manager::{Forgotten, LockManager};
 use crate::report::{label, time};
 use crate::stored::{self, StoredResult};
 use crate::token::OwnerToken;
@@ -69,14 +69,14 @@ pub(super) async fn forget(
 ) -> Outcome {
     let stored_key = locks.stored_key_as_listed(key).await?;
     let deletion = delete(locks, key, &stored_key, database);
-    let (committed, forgotten) = match database {
+    let (committed, outcome) = match database {
         Some(_) => locks.run_without_holder(&stored_key, deletion).await??,
         None => deletion.await?,
     };
     let is_claim = committed.is_some_and(|it| stored::is_claim(&it.text));
-    let mut is_only_marked = false;
+    let forgotten = outcome == Forgotten::Deleted;
+    let is_only_marked = outcome == Forgotten::OnlyMarked;
     if !forgotten {
-        is_only_marked = locks.mark(stored_key).await?.is_some();
         advice::about_pasted(key, "forget", &advice::database(database), screen)?;
     }
     if screen.json {
@@ -115,24 +115,19 @@ pub(super) async fn forget(
     Ok(if forgotten { SUCCESS } else { NOT_HELD })
 }
 
-/// Returns what the database had, and whether either place had a result.
+/// Returns what the database had, and what has become of the key.
 async fn delete(
     locks: &LockManager,
     key: &str,
     stored_key: &LockKey,
     database: Option<&str>,
-) -> Result<(Option<StoredResult>, bool), Stop> {
+) -> Result<(Option<StoredResult>, Forgotten), Stop> {
     let mut committed = None;
     if let Some(url) = database {
         let connection = Connection::to(url)?;
         committed = connection.result(locks, key, true).await?;
         connection.close().await;
     }
-    let has_result = committed.is_some() || locks.result_ttl(stored_key.clone()).await?.is_some();
-    // Deleting clears the marks too, and a mark without a result may belong to a retry that has
-    // paid since the operator looked.
-    if has_result {
-        locks.delete_result(stored_key.clone()).await?;
-    }
-    Ok((committed, has_result))
+    let outcome = locks.forget_in_backend(stored_key, committed.is_some());
+    Ok((committed, outcome.await?))
 }

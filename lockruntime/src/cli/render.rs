@@ -3,7 +3,7 @@
 use std::io::{self, Write};
 
 use crate::backend::{CheckState, Holder};
-use crate::key::{escape_deceptive, is_deceptive};
+use crate::deceptive::{escape_deceptive, is_deceptive};
 
 /// The widest column of `watch` on a terminal.
 pub(super) const WIDEST: usize = 32;

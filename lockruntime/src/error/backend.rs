@@ -48,7 +48,8 @@ pub enum BackendErrorKind {
     Timeout,
     /// Too few masters of a quorum replied.
     NoQuorum,
-    /// Too few replicas confirmed the lock.
+    /// Too few replicas confirmed the lock in time (`confirm_replicas`), or the mark of a call with
+    /// `on_interrupted = "refuse"`.
     NotReplicated,
     /// The server is loading its data, is running a long script, has no master or too few replicas,
     /// or can't persist its data. On PostgreSQL, this also covers serialization failures and
@@ -69,6 +70,9 @@ pub enum BackendErrorKind {
     /// The backend doesn't support the request, or the database lacks the library's
     /// [schema](crate::schema).
     Unsupported,
+    /// Redis [isn't declared](crate::guide::redis#declaring-a-server), so it is new, or has lost its
+    /// data. Only a call with `"refuse"` gets this.
+    Undeclared,
 }
 
 impl BackendErrorKind {
@@ -83,9 +87,12 @@ impl BackendErrorKind {
             | Self::NotReady
             | Self::ReadOnly
             | Self::OutOfMemory => true,
-            Self::Permission | Self::Tls | Self::Foreign | Self::Protocol | Self::Unsupported => {
-                false
-            }
+            Self::Permission
+            | Self::Tls
+            | Self::Foreign
+            | Self::Protocol
+            | Self::Unsupported
+            | Self::Undeclared => false,
         }
     }
 }

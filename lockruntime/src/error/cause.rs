@@ -21,47 +21,25 @@ pub(super) fn backend(
     _inner: &bool,
     f: &mut Formatter<'_>,
 ) -> Result {
-    if f.alternate() {
-        return write!(f, "lock {key:?}: {source}");
+    let kind = source.kind();
+    #[expect(clippy::wildcard_enum_match_arm, reason = "`describe` has every kind")]
+    match kind {
+        BackendErrorKind::Permission => write!(f, "permission denied for lock {key:?}")?,
+        BackendErrorKind::NoQuorum => write!(f, "lock {key:?} failed to reach a quorum")?,
+        BackendErrorKind::NotReplicated => {
+            write!(f, "lock {key:?} was not confirmed by enough replicas")?;
+        }
+        _ if f.alternate() => write!(f, "lock {key:?}")?,
+        _ => write!(f, "lock {key:?}: {}", describe(kind))?,
     }
-    write!(f, "lock {key:?}: {}", describe(source.kind()))?;
-    write_progress(source, f)
-}
-
-pub(super) fn permission(
-    key: &LockKey,
-    _: &Mode,
-    source: &BackendError,
-    f: &mut Formatter<'_>,
-) -> Result {
-    write!(f, "permission denied for lock {key:?}")?;
-    write_details(source, f)
-}
-
-pub(super) fn no_quorum(
-    key: &LockKey,
-    _: &Mode,
-    source: &BackendError,
-    _inner: &bool,
-    f: &mut Formatter<'_>,
-) -> Result {
-    write!(f, "lock {key:?} failed to reach a quorum")?;
-    write_details(source, f)?;
-    if f.alternate() {
+    if !f.alternate() {
+        return write_progress(source, f);
+    }
+    write!(f, ": {source}")?;
+    if kind == BackendErrorKind::NoQuorum {
         f.write_str("; retry, and run `lockctl doctor` to check each master")?;
     }
     Ok(())
-}
-
-pub(super) fn not_replicated(
-    key: &LockKey,
-    _: &Mode,
-    source: &BackendError,
-    _inner: &bool,
-    f: &mut Formatter<'_>,
-) -> Result {
-    write!(f, "lock {key:?} was not confirmed by enough replicas")?;
-    write_details(source, f)
 }
 
 pub(super) fn commit_unknown(
@@ -79,13 +57,6 @@ pub(super) fn commit_unknown(
         write!(f, ": {source}")?;
     }
     Ok(())
-}
-
-fn write_details(source: &BackendError, f: &mut Formatter<'_>) -> Result {
-    if f.alternate() {
-        return write!(f, ": {source}");
-    }
-    write_progress(source, f)
 }
 
 /// Without this, a reader would assume that the function didn't run.
@@ -112,6 +83,7 @@ fn describe(kind: BackendErrorKind) -> &'static str {
         BackendErrorKind::Permission | BackendErrorKind::Foreign | BackendErrorKind::Protocol => {
             "the request to the backend failed"
         }
+        BackendErrorKind::Undeclared => "the backend is new to this call, or has lost its data",
         BackendErrorKind::Unsupported => "the backend is missing, or isn't set up for this call",
     }
 }

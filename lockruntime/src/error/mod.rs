@@ -4,6 +4,7 @@ mod backend;
 mod cause;
 mod config;
 mod loss;
+mod retry;
 
 use std::fmt;
 use std::time::Duration;
@@ -38,7 +39,7 @@ pub(crate) const CALLER_HAS_EFFECT: &str = "its caller on this key has started a
 /// match locks.lock("boleto:42").try_acquire().await {
 ///     Ok(_second) => unreachable!("the first call holds it"),
 ///     Err(error) if error.is_busy() => println!("{error}"),
-///     Err(error) if error.is_retryable() => println!("try again later: {error:#}"),
+///     Err(error) if error.is_safe_to_retry() => println!("try again later: {error:#}"),
 ///     Err(error) => return Err(error), // for example, a permission is missing
 /// }
 /// # drop(guard);
@@ -50,21 +51,20 @@ pub(crate) const CALLER_HAS_EFFECT: &str = "its caller on this key has started a
 ///
 /// | Task | Methods |
 /// |---|---|
-/// | Decide whether to retry | [`is_retryable`], [`is_busy`] |
-/// | Check for partly finished work | [`is_lost`], [`is_inner`], [`is_rolled_back`] |
+/// | Decide whether to retry | [`is_safe_to_retry`], [`is_busy`] |
+/// | Check for partly finished work | [`may_have_run`], [`is_lost`], [`is_inner`], [`is_rolled_back`] |
 /// | Identify the call | [`key`], [`mode`] |
 ///
 /// [`is_busy`]: Self::is_busy
 /// [`is_inner`]: Self::is_inner
 /// [`is_lost`]: Self::is_lost
-/// [`is_retryable`]: Self::is_retryable
 /// [`is_rolled_back`]: Self::is_rolled_back
+/// [`is_safe_to_retry`]: Self::is_safe_to_retry
 /// [`key`]: Self::key
+/// [`may_have_run`]: Self::may_have_run
 /// [`mode`]: Self::mode
 ///
-/// [`HoldCapReached`](Self::HoldCapReached), [`CommitUnknown`](Self::CommitUnknown),
-/// [`Interrupted`](Self::Interrupted) and [`NoResult`](Self::NoResult) can also mean that work was
-/// done. The [guide](crate::guide::errors) says what to do about each error.
+/// The [guide](crate::guide::errors) says what to do about each error.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum LockError {
@@ -183,22 +183,32 @@ pub enum LockError {
         /// The mode of the call.
         mode: Mode,
     },
-    /// The key is invalid, for example because one of its values is empty. The function didn't run.
-    ///
-    /// If `misused` is set, the call itself is wrong. For example, a `within` call has no open
-    /// transaction, is nested in an unfinished `once` call with the same key, or would deadlock
-    /// with a joined call of its transaction.
-    #[error("invalid {} {template:?}: {reason}", if *.misused { "use of lock" } else { "lock key" })]
+    /// The key is invalid, for example because one of its values is empty, or a literal has a
+    /// placeholder. The function didn't run.
+    #[error("invalid lock key {template:?}: {reason}")]
     #[non_exhaustive]
     InvalidKey {
-        /// The template or text of the key, as written.
+        /// The template of the key, as written.
         template: String,
         /// The mode of the call.
         mode: Mode,
         /// What is wrong, and what to do.
         reason: String,
-        /// Whether this is a programming error, which no other input would avoid.
-        misused: bool,
+    },
+    /// The program uses the call in a wrong way, which no other input would avoid. The function
+    /// didn't run.
+    ///
+    /// For example, a `within` call has no open transaction, is nested in an unfinished `once` call
+    /// with the same key, or would deadlock with a joined call of its transaction.
+    #[error("invalid use of lock {key:?}: {reason}")]
+    #[non_exhaustive]
+    Misuse {
+        /// The key of the call.
+        key: LockKey,
+        /// The mode of the call.
+        mode: Mode,
+        /// What is wrong, and what to do.
+        reason: String,
     },
     /// You don't need to handle this variant. The library uses it internally when a call with `once` finds a stored value. Your call then
     /// returns the stored value. The call also emits [`Event::Replayed`](crate::Event::Replayed), and its span has the outcome `replayed`.
@@ -292,7 +302,8 @@ pub enum LockError {
         /// [`LockError::is_inner`].
         inner: bool,
     },
-    /// The backend was unreachable, or returned an error.
+    /// The backend was unreachable, or returned an error. The [kind](BackendError::kind) of `source`
+    /// tells an outage, a missing quorum or replica, and a wrong set-up apart.
     ///
     /// If it granted the lock despite the error, the manager releases the lock in the background,
     /// and [retries](crate::guide::errors) if that fails.
@@ -304,46 +315,6 @@ pub enum LockError {
         /// The mode of the call.
         mode: Mode,
         /// The error.
-        source: BackendError,
-        /// Whether the call was nested in a locked function that had started; see
-        /// [`LockError::is_inner`].
-        inner: bool,
-    },
-    /// Authentication failed, or the backend user lacks a permission.
-    #[error(fmt = cause::permission)]
-    #[non_exhaustive]
-    Permission {
-        /// The key of the call.
-        key: LockKey,
-        /// The mode of the call.
-        mode: Mode,
-        /// The error.
-        source: BackendError,
-    },
-    /// Too few masters of a quorum replied. If some of them granted the lock, the manager releases the lock in the background.
-    #[error(fmt = cause::no_quorum)]
-    #[non_exhaustive]
-    NoQuorum {
-        /// The key of the call.
-        key: LockKey,
-        /// The mode of the call.
-        mode: Mode,
-        /// How many masters replied, and why the others failed.
-        source: BackendError,
-        /// Whether the call was nested in a locked function that had started; see
-        /// [`LockError::is_inner`].
-        inner: bool,
-    },
-    /// Too few replicas confirmed the lock in time (`confirm_replicas`), or the mark of a call with
-    /// `on_interrupted = "refuse"`. The function hasn't run, and the manager releases the lock.
-    #[error(fmt = cause::not_replicated)]
-    #[non_exhaustive]
-    NotReplicated {
-        /// The key of the call.
-        key: LockKey,
-        /// The mode of the call.
-        mode: Mode,
-        /// How many replicas confirmed the lock.
         source: BackendError,
         /// Whether the call was nested in a locked function that had started; see
         /// [`LockError::is_inner`].
@@ -405,7 +376,7 @@ pub enum LockError {
     /// * A function with `transaction` or `within` ended the transaction itself.
     /// * A function was cancelled while a transaction inside it was committing.
     ///
-    /// If the error [is retryable](Self::is_retryable), retry the call, which returns the stored
+    /// If the error [is safe to retry](Self::is_safe_to_retry), retry the call, which returns the stored
     /// result if there is one. Otherwise, check the database first.
     #[error(fmt = cause::commit_unknown)]
     #[non_exhaustive]
@@ -434,7 +405,7 @@ fn how_to_configure(within: bool) -> &'static str {
          and give all instances the same backend URL in the variable LOCK_URL. \
          In a web service (feature `axum` or `actix`), add \
          `.layer(lockruntime::web::RunToEnd::new(locks.clone()))` after the \
-         router's routes, or the same with `.wrap` inside `HttpServer::new(move || …)`, so that a \
+         router's routes and before any timeout layer, or the same with `.wrap` inside `HttpServer::new(move || …)`, so that a \
          handler also finishes if its client disconnects; `lockruntime::guide::service` adds a \
          graceful shutdown. In any other web framework, follow `lockruntime::guide::frameworks`, \
          or a disconnect can release the lock during a write. \
@@ -477,12 +448,10 @@ impl LockError {
             | Self::SelfDeadlock { key, mode, .. }
             | Self::PermitsDiffer { key, mode, .. }
             | Self::InvalidPermits { key, mode, .. }
+            | Self::Misuse { key, mode, .. }
             | Self::InvalidLease { key, mode, .. }
             | Self::ShuttingDown { key, mode, .. }
             | Self::Backend { key, mode, .. }
-            | Self::Permission { key, mode, .. }
-            | Self::NoQuorum { key, mode, .. }
-            | Self::NotReplicated { key, mode, .. }
             | Self::AlreadyDone { key, mode, .. }
             | Self::OtherRequest { key, mode, .. }
             | Self::NoResult { key, mode, .. }
@@ -521,8 +490,6 @@ impl LockError {
                 | Self::WaitTimedOut { inner: true, .. }
                 | Self::ShuttingDown { inner: true, .. }
                 | Self::Backend { inner: true, .. }
-                | Self::NoQuorum { inner: true, .. }
-                | Self::NotReplicated { inner: true, .. }
         )
     }
 
@@ -530,9 +497,7 @@ impl LockError {
         if let Self::Busy { inner, .. }
         | Self::WaitTimedOut { inner, .. }
         | Self::ShuttingDown { inner, .. }
-        | Self::Backend { inner, .. }
-        | Self::NoQuorum { inner, .. }
-        | Self::NotReplicated { inner, .. } = self
+        | Self::Backend { inner, .. } = self
         {
             *inner = true;
         }
@@ -542,19 +507,12 @@ impl LockError {
     /// Its side effects outside the transaction aren't undone.
     #[must_use]
     pub fn is_rolled_back(&self) -> bool {
-        matches!(self, Self::Backend { source, .. } | Self::Permission { source, .. } if source.is_rolled_back())
+        matches!(self, Self::Backend { source, .. } if source.is_rolled_back())
     }
 
     /// Notes that the work under the lock has run, so that no response says that it hasn't started.
     pub(crate) fn after_work(self) -> Self {
         if let Self::Backend {
-            key, mode, source, ..
-        }
-        | Self::Permission { key, mode, source }
-        | Self::NoQuorum {
-            key, mode, source, ..
-        }
-        | Self::NotReplicated {
             key, mode, source, ..
         } = self
         {
@@ -563,63 +521,43 @@ impl LockError {
         self
     }
 
-    /// Whether the same call may succeed later, without a change of code or configuration.
-    ///
-    /// This method also returns `true` if the lock was lost, `max_hold` was reached, or a release
-    /// timed out. In those cases, you must decide whether the work that has run is safe to repeat.
-    #[must_use]
-    pub fn is_retryable(&self) -> bool {
-        if let Self::Backend { source, .. }
-        | Self::Permission { source, .. }
-        | Self::NoQuorum { source, .. }
-        | Self::CommitUnknown {
-            source, once: true, ..
-        }
-        | Self::NotReplicated { source, .. } = self
-        {
-            return source.kind().is_transient();
-        }
-        self.is_busy() || self.is_lost() || matches!(self, Self::HoldCapReached { .. })
-    }
-
     /// Whether the call keeps failing until somebody changes the code, the settings or stored data.
     /// Errors about a function that has run don't count, because each of them has its own event.
     pub(crate) fn is_mistake(&self) -> bool {
         match self {
             Self::InvalidLease { .. }
             | Self::InvalidPermits { .. }
+            | Self::Misuse { .. }
             | Self::NoResult { .. }
             | Self::NotConfigured { .. }
             | Self::PermitsDiffer { .. }
             | Self::SelfDeadlock { .. }
             | Self::SharedThread { .. }
             | Self::Unsupported { .. } => true,
-            Self::InvalidKey { misused, .. } => *misused,
-            Self::Backend { .. } | Self::Permission { .. } => {
-                !self.is_retryable() && !self.is_rolled_back()
+            Self::Backend { source, .. } => {
+                !source.kind().is_transient() && !source.is_rolled_back()
             }
             Self::AlreadyDone { .. }
             | Self::Busy { .. }
             | Self::CommitUnknown { .. }
             | Self::HoldCapReached { .. }
             | Self::Interrupted { .. }
+            | Self::InvalidKey { .. }
             | Self::Lost { .. }
-            | Self::NoQuorum { .. }
-            | Self::NotReplicated { .. }
             | Self::OtherRequest { .. }
             | Self::ShuttingDown { .. }
             | Self::WaitTimedOut { .. } => false,
         }
     }
 
+    /// Whether the backend has refused a login or a command.
+    pub(crate) fn lacks_permission(&self) -> bool {
+        matches!(self, Self::Backend { source, .. } if source.kind() == BackendErrorKind::Permission)
+    }
+
     /// The backend's error, if the call has failed because of the backend.
     pub(crate) fn backend_failure(&self) -> Option<&BackendError> {
-        let (Self::Backend { source, .. }
-        | Self::CommitUnknown { source, .. }
-        | Self::NoQuorum { source, .. }
-        | Self::NotReplicated { source, .. }
-        | Self::Permission { source, .. }) = self
-        else {
+        let (Self::Backend { source, .. } | Self::CommitUnknown { source, .. }) = self else {
             return None;
         };
         // The function has broken its own transaction, for example with a deferred constraint.
@@ -636,7 +574,6 @@ impl LockError {
             template: template.into(),
             mode,
             reason: reason.to_string(),
-            misused: false,
         }
     }
 
@@ -654,30 +591,11 @@ impl LockError {
     }
 
     pub(crate) fn from_backend(key: LockKey, mode: Mode, source: BackendError) -> Self {
-        let (source, inner) = (source.about(&key), false);
-        if source.kind() == BackendErrorKind::Permission {
-            Self::Permission { key, mode, source }
-        } else if source.kind() == BackendErrorKind::NoQuorum {
-            Self::NoQuorum {
-                key,
-                mode,
-                source,
-                inner,
-            }
-        } else if source.kind() == BackendErrorKind::NotReplicated {
-            Self::NotReplicated {
-                key,
-                mode,
-                source,
-                inner,
-            }
-        } else {
-            Self::Backend {
-                key,
-                mode,
-                source,
-                inner,
-            }
+        Self::Backend {
+            source: source.about(&key),
+            key,
+            mode,
+            inner: false,
         }
     }
 }

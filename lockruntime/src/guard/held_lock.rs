@@ -11,7 +11,7 @@ use futures_util::future::join_all;
 use super::KeyHold;
 use crate::acquisition::{Input, ReleaseOutcome};
 use crate::error::{LockError, LossReason};
-use crate::key::LockKey;
+use crate::key::{IntoKey, LockKey};
 use crate::options::SHORTEST_LEASE;
 use crate::os::clock;
 use crate::telemetry::CallSite;
@@ -33,7 +33,7 @@ use crate::watchdog::{Watchdog, WeakWatchdog};
 /// use lockruntime::LockError;
 ///
 /// let locks = lockruntime::LockManager::memory();
-/// let work = async {
+/// let work = async || {
 ///     let lock = lockruntime::current().expect("this function runs under a lock");
 ///     if lock.remaining() < Duration::from_secs(60) {
 ///         // before a long step that blocks its thread
@@ -120,9 +120,7 @@ impl HeldLock {
     }
 
     /// Returns the handle for one key, or `None` if the call didn't lock it. Pass the key that you
-    /// would pass to [`LockManager::lock`](crate::LockManager::lock), or the text from
-    /// [`LockKey::as_str`]. If the key was shortened (by default, above 512 bytes), you must use
-    /// the text from `as_str`.
+    /// would pass to [`LockManager::lock`](crate::LockManager::lock), or a [`LockKey`].
     ///
     /// ```
     /// # async fn body() -> Result<(), lockruntime::LockError> {
@@ -134,12 +132,9 @@ impl HeldLock {
     /// # tokio::runtime::Builder::new_current_thread().build().unwrap().block_on(body()).unwrap();
     /// ```
     #[must_use]
-    pub fn of(&self, key: &str) -> Option<Self> {
-        let escaped = LockKey::from_text(key, usize::MAX).ok();
-        let matches = |candidate: &&KeyHold| {
-            let held = &candidate.acquisition.spec.key;
-            held.as_str() == key || escaped.as_ref().is_some_and(|whole| held.stands_for(whole))
-        };
+    pub fn of(&self, key: impl IntoKey) -> Option<Self> {
+        let whole = key.into_key().to_lock_key(usize::MAX).ok()?;
+        let matches = |candidate: &&KeyHold| candidate.acquisition.spec.key.stands_for(&whole);
         self.keys().find(matches).map(|key| self.one(key))
     }
 

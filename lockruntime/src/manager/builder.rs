@@ -10,7 +10,7 @@ use super::storage::{NO_STORAGE, Opened, Storage};
 use super::variable::set;
 use crate::backend::Backend;
 use crate::error::ConfigError;
-use crate::manager::{Inner, LockManager};
+use crate::manager::{Durability, Inner, LockManager};
 use crate::net::lock_url::slipped;
 use crate::options::{Defaults, LONGEST_LEASE, SHORTEST_LEASE};
 use crate::redact::Redact;
@@ -46,9 +46,8 @@ type Start = fn(Arc<dyn Backend>, Settings) -> std::io::Result<Watchdog>;
 /// | Authenticate to Sentinel | [`sentinel_credentials`] |
 /// | Set TLS certificates | [`tls`] |
 /// | Wait for replication | [`confirm_replicas`] |
-/// | State the settings that a Redis hides | [`assume_appendfsync_always`] |
+/// | Say what the backend promises to payments | [`durability`] |
 /// | Name the read replicas of PostgreSQL | [`never_promoted`] |
-/// | Accept a backend that can lose results | [`check_durability`] |
 /// | Namespace and shorten keys | [`app`], [`environment`], [`key_limit`] |
 /// | Set defaults for calls | [`lease`], [`wait`], [`max_waiters`] |
 /// | Tune timeouts | [`heartbeat`], [`presence_timeout`], [`claim_timeout`], [`release_timeout`] |
@@ -59,14 +58,13 @@ type Start = fn(Arc<dyn Backend>, Settings) -> std::io::Result<Watchdog>;
 /// | Create the manager | [`build`] |
 ///
 /// [`app`]: Self::app
-/// [`assume_appendfsync_always`]: Self::assume_appendfsync_always
 /// [`backend`]: Self::backend
 /// [`build`]: Self::build
-/// [`check_durability`]: Self::check_durability
 /// [`claim_timeout`]: Self::claim_timeout
 /// [`confirm_replicas`]: Self::confirm_replicas
 /// [`credentials`]: Self::credentials
 /// [`direct`]: Self::direct
+/// [`durability`]: Self::durability
 /// [`environment`]: Self::environment
 /// [`from_env`]: Self::from_env
 /// [`heartbeat`]: Self::heartbeat
@@ -99,7 +97,7 @@ pub struct LockManagerBuilder {
     redact: Redact,
     direct: Option<bool>,
     wait_at_exit: Option<bool>,
-    check_durability: Option<bool>,
+    durability: Durability,
 }
 
 impl fmt::Debug for LockManagerBuilder {
@@ -246,21 +244,18 @@ impl LockManagerBuilder {
         self
     }
 
-    /// Sets whether calls with `on_interrupted = "refuse"` only start once a failure of the backend
-    /// would keep their mark. Defaults to `true`.
+    /// Says what the backend promises to calls with `"refuse"`, and so what the manager checks
+    /// before such a call starts. Defaults to [`Durability::Checked`].
     ///
-    /// Such a call needs a Redis that [keeps its data](crate::guide::redis#durability), and waits
-    /// for [its replicas](crate::guide::failover#replicas), or for
-    /// [PostgreSQL's standbys](crate::guide::postgres#standbys). With `transaction`, it also copies
-    /// its result to the lock's backend. Like a call with `on_mark = "refuse"`, it needs
-    /// [a declared Redis](crate::guide::redis#declaring-a-server), and fails in a release build if
-    /// `LOCK_URL` is `memory://`.
+    /// ```no_run
+    /// use lockruntime::{Durability, LockManager};
     ///
-    /// `false` turns all of that off. Set it only if your provider is durable in another way or hides
-    /// the fields of `INFO`, in tests, or if you accept that **after the backend has lost its data, a
-    /// retry pays again, and a cancellation misses its mark**.
-    pub fn check_durability(mut self, checks: bool) -> Self {
-        self.check_durability = Some(checks);
+    /// let locks = LockManager::builder().from_env().durability(Durability::Provider).build()?;
+    /// # Ok::<(), lockruntime::ConfigError>(())
+    /// ```
+    pub fn durability(mut self, durability: Durability) -> Self {
+        self.storage.is_fsync_stated = durability == Durability::AppendfsyncAlways;
+        self.durability = durability;
         self
     }
 
@@ -387,7 +382,6 @@ impl LockManagerBuilder {
         self.check()?;
         let defaults = self.defaults;
         let is_patient = self.storage.backend.is_none();
-        let is_from_environment = self.storage.url_of.is_some();
         let (Opened { backend, database }, url) = self.storage.open()?;
         let has_storage = url.as_ref().is_none_or(|url| url.scheme != NO_STORAGE);
         let has_url = url.is_some();
@@ -437,15 +431,16 @@ impl LockManagerBuilder {
             )));
         }
         let (warn_after, warn_queue) = (defaults.warn_after, defaults.warn_queue.map(u64::from));
-        let durability_check = if self.check_durability == Some(false) {
-            DurabilityCheck::Off
-        } else if capabilities.across_processes {
-            DurabilityCheck::AskBackend
-        } else if is_in_memory && is_from_environment {
-            DurabilityCheck::for_memory_url(cfg!(debug_assertions))
-        } else {
-            DurabilityCheck::Off
-        };
+        let is_memory_url = is_in_memory && (has_url || behind_backend.first_use.is_some());
+        let durability_check = self.durability.choose_check(&capabilities, is_memory_url)?;
+        // This is the last check, so that a build which fails doesn't use the backend up.
+        if !is_in_memory && behind_backend.first_use.is_some_and(|it| !it.try_claim()) {
+            return Err(ConfigError::new(
+                "this backend has been given to another manager, under whose names it would read \
+                 the server's declaration; call `backend_from_url` for each manager, or clone the \
+                 first manager",
+            ));
+        }
         let settings = Settings {
             process: naming.process,
             channel: Arc::clone(&naming.channel),
@@ -470,7 +465,10 @@ impl LockManagerBuilder {
             inner: Arc::new(Inner {
                 has_storage,
                 #[cfg(feature = "transaction")]
-                checks_durability: matches!(durability_check, DurabilityCheck::AskBackend),
+                checks_durability: matches!(
+                    durability_check,
+                    DurabilityCheck::AskBackend | DurabilityCheck::OnlyDataLoss
+                ),
                 #[cfg(any(feature = "cli", feature = "dashboard"))]
                 database: database.map(String::from),
                 watchdog,
@@ -543,7 +541,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_release_build_refuses_payments_if_the_environment_has_chosen_memory() {
+    async fn a_release_build_refuses_payments_if_a_url_has_chosen_memory() {
         let start: Start = |backend, mut settings| {
             settings.durability_check = DurabilityCheck::for_memory_url(false);
             Watchdog::start(backend, settings)
@@ -552,19 +550,18 @@ mod tests {
         let locks = locks.unwrap();
         let pay = async |choice| {
             let once = locks.lock("boleto:42").once(Duration::MAX);
-            once.on_interrupted(choice)
-                .run(async { Ok::<_, ()>(1) })
-                .await
+            once.choose(choice).run(async || Ok::<_, ()>(1)).await
         };
         let error = pay(OnInterrupted::Refuse).await.unwrap_err();
-        assert!(!error.is_retryable());
-        assert!(format!("{error:#}").contains("LOCK_URL is memory://"));
-        assert_eq!(locks.interrupted("boleto:42").await.unwrap(), None);
+        assert!(!error.is_safe_to_retry());
+        assert!(format!("{error:#}").contains("URL is memory://"));
+        let lookup = locks.result::<u8>("boleto:42").await.unwrap();
+        assert!(matches!(lookup, crate::ResultLookup::Missing));
         assert!(!pay(OnInterrupted::Run).await.unwrap().unwrap().replayed);
 
-        let cancel = async |choice| locks.lock("seat:7").on_mark(choice).run(async {}).await;
+        let cancel = async |choice| locks.lock("seat:7").on_mark(choice).run(async || {}).await;
         let error = cancel(crate::OnMark::Refuse).await.unwrap_err();
-        assert!(format!("{error:#}").contains("LOCK_URL is memory://"));
+        assert!(format!("{error:#}").contains("URL is memory://"));
         cancel(crate::OnMark::Run).await.unwrap();
     }
 

@@ -6,7 +6,7 @@ use std::time::Duration;
 use crate::backend::Held;
 use crate::backend::{MarkLabel, Patience, ReleaseRequest, Released};
 use crate::error::LockError;
-use crate::key::LockKey;
+use crate::key::{IntoKey, LockKey};
 use crate::manager::LockManager;
 use crate::options::{Mode, Sharing};
 use crate::token::OwnerToken;
@@ -34,15 +34,9 @@ impl LockManager {
     /// # Errors
     ///
     /// Same as [`snapshot`](Self::snapshot).
-    pub async fn evict(&self, key: &str, owner: OwnerToken) -> Result<Released, LockError> {
-        let (key, listed) = self.named(key)?;
-        for key in std::iter::once(key).chain(listed) {
-            let released = self.release_owner(key, owner).await?;
-            if released != Released::NotHeld {
-                return Ok(released);
-            }
-        }
-        Ok(Released::NotHeld)
+    pub async fn evict(&self, key: impl IntoKey, owner: OwnerToken) -> Result<Released, LockError> {
+        let key = self.resolve_key(&key.into_key(), Mode::Queue)?;
+        self.release_owner(key, owner).await
     }
 
     async fn release_owner(&self, key: LockKey, owner: OwnerToken) -> Result<Released, LockError> {

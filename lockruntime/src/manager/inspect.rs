@@ -11,7 +11,7 @@ use crate::backend::declaration::{DeclarationRequest, DeclarationState};
 use crate::backend::export::{Entry, Scope};
 use crate::backend::{InterruptedList, Inventory, Listing, ServerInfo, Snapshot};
 use crate::error::{BackendError, LockError};
-use crate::key::LockKey;
+use crate::key::{IntoKey, InvalidKey, Key, LockKey};
 use crate::manager::LockManager;
 use crate::options::Mode;
 use crate::telemetry::{CallSite, NO_TEMPLATE};
@@ -19,13 +19,14 @@ use crate::telemetry::{CallSite, NO_TEMPLATE};
 impl LockManager {
     /// The record of a key.
     #[cfg(feature = "testing")]
-    pub(crate) fn record(&self, key: &str) -> Result<std::sync::Arc<str>, LockError> {
-        Ok(self.inner.naming.record(&self.key_by_hand(key)?))
+    pub(crate) fn record(&self, key: &Key) -> Result<std::sync::Arc<str>, LockError> {
+        let key = self.resolve_key(key, Mode::Queue)?;
+        Ok(self.inner.naming.record(&key))
     }
 
     /// Returns the current holders and waiters of a key, without changing anything.
     ///
-    /// Pass the key that you would pass to [`lock`](Self::lock), or one from [`list`](Self::list).
+    /// Pass the key that you would pass to [`lock`](Self::lock), or an entry of [`list`](Self::list).
     ///
     /// It lists up to 1,000 waiters. To show a user their position in the queue, take the length of
     /// `waiting` before their call, because you get no updates while it waits.
@@ -36,17 +37,10 @@ impl LockManager {
     ///
     /// # Errors
     ///
-    /// [`LockError::InvalidKey`], [`LockError::Backend`], [`LockError::Permission`], or
-    /// [`LockError::NoQuorum`] on a quorum.
-    pub async fn snapshot(&self, key: &str) -> Result<Snapshot, LockError> {
-        let (key, listed) = self.named(key)?;
-        let snapshot = self.read_snapshot(key).await?;
-        match listed {
-            Some(listed) if snapshot.held.is_none() && snapshot.waiting.is_empty() => {
-                self.read_snapshot(listed).await
-            }
-            _ => Ok(snapshot),
-        }
+    /// [`LockError::InvalidKey`] or [`LockError::Backend`].
+    pub async fn snapshot(&self, key: impl IntoKey) -> Result<Snapshot, LockError> {
+        let key = self.resolve_key(&key.into_key(), Mode::Queue)?;
+        self.read_snapshot(key).await
     }
 
     #[cfg(feature = "cli")]
@@ -71,8 +65,7 @@ impl LockManager {
         self.key_as_listed(text)
     }
 
-    /// Unlike [`snapshot`](Self::snapshot), this never tries a second reading of the text, which
-    /// could show the holder of another key.
+    /// This never tries a second reading of the text, which could show the holder of another key.
     #[cfg(any(feature = "cli", feature = "dashboard"))]
     pub(crate) async fn listed_snapshot(&self, key: &str) -> Result<Snapshot, LockError> {
         let (key, listed) = self.named(key)?;
@@ -368,8 +361,9 @@ impl LockManager {
         self.inner.defaults.warn_after
     }
 
-    /// The key for this text as [`lock`](Self::lock) reads it. Also the key that [`list`](Self::list) shows with this text, if that is
-    /// another one.
+    /// The key for an operator's text as `raw` reads it. Also the key that [`list`](Self::list)
+    /// shows with this text, if that is another one.
+    #[cfg(any(feature = "cli", feature = "dashboard"))]
     pub(super) fn named(&self, text: &str) -> Result<(LockKey, Option<LockKey>), LockError> {
         let key = self.read_key(text)?;
         let listed = LockKey::as_listed(text).filter(|listed| *listed != key);
@@ -377,12 +371,29 @@ impl LockManager {
         Ok((key, listed))
     }
 
-    /// The key for a text in the user's code. Unlike an operator's, it should have no placeholder.
-    pub(super) fn key_by_hand(&self, text: &str) -> Result<LockKey, LockError> {
-        CallSite::SILENT.check_key(text);
-        self.read_key(text)
+    /// The key under this manager's limit and redaction.
+    pub(crate) fn resolve_key(&self, key: &Key, mode: Mode) -> Result<LockKey, LockError> {
+        let resolved = self.limit_key(key, mode, CallSite::SILENT)?;
+        Ok(resolved.redact(self.redaction(), key.label()))
     }
 
+    #[inline]
+    pub(super) fn limit_key(
+        &self,
+        key: &Key,
+        mode: Mode,
+        site: CallSite,
+    ) -> Result<LockKey, LockError> {
+        key.to_lock_key(self.key_limit()).map_err(|reason| {
+            let error = LockError::invalid_key(key.label(), mode, reason);
+            if *reason == InvalidKey::Placeholder {
+                site.report_unfilled(&error);
+            }
+            error
+        })
+    }
+
+    #[cfg(any(feature = "cli", feature = "dashboard"))]
     fn read_key(&self, text: &str) -> Result<LockKey, LockError> {
         LockKey::from_text(text, self.key_limit())
             .map(|key| key.redact(self.redaction(), NO_TEMPLATE))

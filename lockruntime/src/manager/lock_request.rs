@@ -3,14 +3,13 @@
 use std::fmt;
 use std::future::Future;
 use std::marker::PhantomData;
-use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
 use crate::call::{CallSpecs, admission, nesting, run, several};
 use crate::error::LockError;
 use crate::guard::LockGuard;
-use crate::key::LockKey;
+use crate::key::Key;
 use crate::manager::{LockManager, NamedKey};
 use crate::options::{AcquireOptions, Mode, OnLost, OnMark, Sharing};
 use crate::os::blocking::block_on;
@@ -30,7 +29,7 @@ use crate::telemetry::{CallSite, NO_TEMPLATE};
 /// let lock = locks.lock("boleto:42").lease(Duration::from_secs(10)).wait(Duration::from_secs(5));
 ///
 /// // if the lock is lost, the work is cancelled
-/// let receipt = lock.clone().run(async { "paid" }).await?;
+/// let receipt = lock.clone().run(async || "paid").await?;
 /// assert_eq!(receipt, "paid");
 ///
 /// // the guard holds the lock, but can't cancel your code
@@ -45,7 +44,7 @@ use crate::telemetry::{CallSite, NO_TEMPLATE};
 ///
 /// | Task | Methods |
 /// |---|---|
-/// | Run code under the lock | [`run`], [`run_or_skip`], [`blocking_run`] |
+/// | Run code under the lock | [`run`], [`try_run`], [`run_or_skip`], [`blocking_run`] |
 /// | Get a guard | [`acquire`], [`try_acquire`], [`acquire_or_skip`], [`blocking_acquire`] |
 /// | Store and replay the result | [`once`] |
 /// | Stay out while a payment's outcome is unknown | [`on_mark`] |
@@ -55,7 +54,7 @@ use crate::telemetry::{CallSite, NO_TEMPLATE};
 /// | Control how long the lock is held | [`lease`], [`max_hold`], [`min_hold`], [`watchdog`] |
 /// | Share the lock | [`permits`], [`read`], [`write`], [`reentrant`] |
 /// | Control how the call finishes | [`on_lost`], [`release_in_background`] |
-/// | Describe the call for monitoring | [`name_of`], [`template`], [`endless`] |
+/// | Describe the call for monitoring | [`name_of`], [`endless`] |
 ///
 /// [`acquire`]: Self::acquire
 /// [`acquire_or_skip`]: Self::acquire_or_skip
@@ -76,8 +75,8 @@ use crate::telemetry::{CallSite, NO_TEMPLATE};
 /// [`release_in_background`]: Self::release_in_background
 /// [`run`]: Self::run
 /// [`run_or_skip`]: Self::run_or_skip
-/// [`template`]: Self::template
 /// [`try_acquire`]: Self::try_acquire
+/// [`try_run`]: Self::try_run
 /// [`wait`]: Self::wait
 /// [`watchdog`]: Self::watchdog
 /// [`write`]: Self::write
@@ -88,30 +87,28 @@ use crate::telemetry::{CallSite, NO_TEMPLATE};
 #[must_use = "a request does nothing until you call `acquire`, `try_acquire` or `run`"]
 pub struct LockRequest<'a, Choice = ()> {
     pub(super) manager: &'a LockManager,
-    keys: Keys<'a>,
+    keys: Keys,
     pub(super) options: AcquireOptions,
     name_of: &'a str,
-    pub(super) template: &'static str,
     pub(super) site: CallSite,
     /// [`OnMark`] after `on_mark`, which hides the methods that can't honour it.
     choice: PhantomData<Choice>,
 }
 
 #[derive(Clone, Debug)]
-pub(super) enum Keys<'a> {
-    One(&'a str),
-    Several(Vec<&'a str>),
+pub(super) enum Keys {
+    One(Key),
+    Several(Vec<Key>),
 }
 
 impl<'a> LockRequest<'a> {
     #[track_caller]
-    pub(super) fn new(manager: &'a LockManager, keys: Keys<'a>) -> Self {
+    pub(super) fn new(manager: &'a LockManager, keys: Keys) -> Self {
         Self {
             manager,
             keys,
             options: AcquireOptions::default(),
             name_of: "",
-            template: NO_TEMPLATE,
             site: CallSite::caller(),
             choice: PhantomData,
         }
@@ -129,20 +126,18 @@ impl<'a> LockRequest<'a> {
     /// ```
     /// use std::time::Duration;
     ///
-    /// use lockruntime::{LockError, OnInterrupted, OnMark};
+    /// use lockruntime::{EffectStart, LockError, OnInterrupted, OnMark};
     ///
     /// # #[tokio::main] async fn main() -> Result<(), LockError> {
     /// # let locks = lockruntime::LockManager::memory();
     /// let order = locks.lock("order:42");
-    /// let pay = order.clone().once(Duration::MAX).on_interrupted(OnInterrupted::Refuse);
-    /// let charge = async {
-    ///     lockruntime::start_effect();
-    ///     Err::<u64, _>("the bank has timed out")
-    /// };
+    /// let refuse = OnInterrupted::RefuseAfter(EffectStart::WithFunction);
+    /// let pay = order.clone().once(Duration::MAX).on_interrupted(refuse);
+    /// let charge = async || Err::<u64, _>("the bank has timed out");
     /// assert!(pay.run(charge).await?.is_err());
     ///
     /// // The order may be paid, so nobody can cancel it until its mark is resolved.
-    /// let cancelled = order.on_mark(OnMark::Refuse).run(async { "cancelled" }).await;
+    /// let cancelled = order.on_mark(OnMark::Refuse).run(async || "cancelled").await;
     /// assert!(matches!(cancelled, Err(LockError::Interrupted { .. })));
     /// # Ok(()) }
     /// ```
@@ -153,7 +148,6 @@ impl<'a> LockRequest<'a> {
             keys: self.keys,
             options: self.options,
             name_of: self.name_of,
-            template: self.template,
             site: self.site,
             choice: PhantomData,
         }
@@ -369,13 +363,6 @@ impl<'a, Choice> LockRequest<'a, Choice> {
         self
     }
 
-    /// Sets the key's template, such as `"boleto:<id>"`, which events, spans and metrics use to
-    /// group locks.
-    pub fn template(mut self, template: &'static str) -> Self {
-        self.template = template;
-        self
-    }
-
     /// Waits for the lock, and returns a guard that holds it until it is released or dropped.
     ///
     /// A guard can't cancel your code if the lock is lost, so prefer [`run`](Self::run), or send
@@ -452,14 +439,17 @@ impl<'a, Choice> LockRequest<'a, Choice> {
         unless_busy(self.take(Mode::Skip).await)
     }
 
-    /// Waits for the lock, runs `body`, and releases the lock.
+    /// Waits for the lock, calls `work`, awaits its future, and releases the lock.
+    ///
+    /// `work` is a closure, because some futures start when they are created, such as those of
+    /// `spawn_blocking` and `timeout`. **Create those inside it**, so that they wait for the lock.
     ///
     /// Once the process [notices](crate::guide::guarantees#what-is-not-guaranteed) that the lock is
-    /// lost, `body` is cancelled at its next `.await`. The call waits up to the manager's
-    /// `release_timeout` for the backend to confirm the release, and returns the output of `body`
+    /// lost, `work` is cancelled at its next `.await`. The call waits up to the manager's
+    /// `release_timeout` for the backend to confirm the release, and returns the output of `work`
     /// even if the release fails.
     ///
-    /// If the calling function already holds the lock, `body` shares it, and the outer call's
+    /// If the calling function already holds the lock, `work` shares it, and the outer call's
     /// `lease` and `max_hold` apply.
     ///
     /// # Examples
@@ -475,26 +465,49 @@ impl<'a, Choice> LockRequest<'a, Choice> {
     /// # let locks = lockruntime::LockManager::memory();
     /// let request = locks.lock("search-index").wait(Duration::from_secs(5));
     /// // The first `?` handles the lock's error, and the second handles the function's.
-    /// request.run(rebuild_index()).await??;
+    /// request.run(rebuild_index).await??;
     /// # Ok(()) }
     /// ```
     ///
     /// # Cancel safety
     ///
-    /// Dropping the future leaves the queue, or drops `body` and releases the lock.
+    /// Dropping the future leaves the queue, or drops `work` and releases the lock.
     ///
     /// # Errors
     ///
-    /// [`LockError`] if the lock can't be acquired, in which case `body` hasn't started.
-    /// [`LockError::Lost`] or [`LockError::HoldCapReached`] if `body` was cancelled.
-    pub async fn run<F: Future>(self, body: F) -> Result<F::Output, LockError> {
-        // boxed before acquiring, which keeps this future small
-        let body = Box::pin(body);
-        self.run_boxed(Mode::Queue, body).await
+    /// [`LockError`] if the lock can't be acquired, in which case `work` hasn't started.
+    /// [`LockError::Lost`] or [`LockError::HoldCapReached`] if `work` was cancelled.
+    pub async fn run<F: Future>(self, work: impl FnOnce() -> F) -> Result<F::Output, LockError> {
+        self.run_in(Mode::Queue, work).await
+    }
+
+    /// Like [`run`](Self::run), but returns [`LockError::Busy`] if the lock is held or has waiters.
+    ///
+    /// ```
+    /// # #[tokio::main] async fn main() -> Result<(), lockruntime::LockError> {
+    /// # let locks = lockruntime::LockManager::memory();
+    /// let _first_click = locks.lock("export").acquire().await?;
+    /// let second_click = locks.lock("export").try_run(async || "exported").await;
+    /// assert!(second_click.unwrap_err().is_busy());
+    /// # Ok(()) }
+    /// ```
+    ///
+    /// # Cancel safety
+    ///
+    /// Same as [`run`](Self::run).
+    ///
+    /// # Errors
+    ///
+    /// Same as [`run`](Self::run), and [`LockError::Busy`].
+    pub async fn try_run<F: Future>(
+        self,
+        work: impl FnOnce() -> F,
+    ) -> Result<F::Output, LockError> {
+        self.run_in(Mode::Reject, work).await
     }
 
     /// Like [`run`](Self::run), but if the lock is held or has waiters, returns `None` without
-    /// running `body`. That can drop the last change, so use `run` for work that must follow it.
+    /// running `work`. That can drop the last change, so use `run` for work that must follow it.
     /// The compiler doesn't warn if you discard that `None` with `.await?;`.
     ///
     /// # Cancel safety
@@ -504,9 +517,11 @@ impl<'a, Choice> LockRequest<'a, Choice> {
     /// # Errors
     ///
     /// Same as [`run`](Self::run).
-    pub async fn run_or_skip<F: Future>(self, body: F) -> Result<Option<F::Output>, LockError> {
-        let body = Box::pin(body);
-        unless_busy(self.run_boxed(Mode::Skip, body).await)
+    pub async fn run_or_skip<F: Future>(
+        self,
+        work: impl FnOnce() -> F,
+    ) -> Result<Option<F::Output>, LockError> {
+        unless_busy(self.run_in(Mode::Skip, work).await)
     }
 
     /// Blocks this thread until the lock is acquired. This is the synchronous version of
@@ -595,7 +610,7 @@ impl<'a, Choice> LockRequest<'a, Choice> {
     /// there, or `spawn_blocking`.
     #[track_caller]
     pub fn blocking_run<T>(self, function: impl FnOnce() -> T) -> Result<T, LockError> {
-        let function = async {
+        let function = || async {
             let value = function();
             // the call checks its lock before each poll, so also once after the function
             tokio::task::yield_now().await;
@@ -636,16 +651,20 @@ impl<'a, Choice> LockRequest<'a, Choice> {
         }
     }
 
-    async fn run_boxed<F: Future>(
+    fn run_in<F: Future>(
         self,
         mode: Mode,
-        body: Pin<Box<F>>,
-    ) -> Result<F::Output, LockError> {
-        let in_background = self.options.in_background;
-        let specs = self.specs(mode)?;
-        run::run_under(self.manager.watchdog().clone(), specs, body, in_background)
-            .await
-            .map_err(|error| self.site.report(error))
+        work: impl FnOnce() -> F,
+    ) -> impl Future<Output = Result<F::Output, LockError>> {
+        // Boxing this before the lock is acquired keeps the caller's future small.
+        let body = Box::pin(async move { work().await });
+        async move {
+            let in_background = self.options.in_background;
+            let specs = self.specs(mode)?;
+            run::run_under(self.manager.watchdog().clone(), specs, body, in_background)
+                .await
+                .map_err(|error| self.site.report(error))
+        }
     }
 
     async fn take(self, mode: Mode) -> Result<LockGuard, LockError> {
@@ -701,37 +720,36 @@ impl<'a, Choice> LockRequest<'a, Choice> {
             mode,
             ..self.options
         };
-        let invalid = |text: &str, reason: &dyn fmt::Display| {
-            let shown = self.manager.redaction().shown(text, self.template);
-            let text = shown.as_ref().map_or(text, |shown| &shown.text);
-            LockError::invalid_key(text, mode, reason)
-        };
-        let key = |text: &&str| {
-            self.site.check_key(text);
-            let key = LockKey::from_text(text, self.manager.key_limit())
-                .map_err(|reason| invalid(text, &reason))?;
-            let template = self.template;
+        let name = |given: &Key| {
+            let key = self.manager.limit_key(given, mode, self.site)?;
+            let template = given.label();
             Ok(NamedKey { key, template })
         };
         let name_of = || self.name_of.to_owned().into();
+        let invalid =
+            |reason: &dyn fmt::Display| LockError::invalid_key(self.template(), mode, reason);
         match &self.keys {
-            Keys::One(text) => self.manager.spec_of_one(key(text)?, options, name_of()),
-            Keys::Several(texts) if texts.is_empty() => Err(invalid(
-                "",
-                &"the list of keys is empty; pass at least one key",
-            )),
-            Keys::Several(texts) if texts.len() > several::MOST_KEYS => {
-                let reason = format_args!(
-                    "a call can lock at most {} keys; split the work into batches, or lock one \
-                     broader key in every function that changes this data",
-                    several::MOST_KEYS
-                );
-                Err(invalid(texts.first().unwrap_or(&""), &reason))
+            Keys::One(key) => self.manager.spec_of_one(name(key)?, options, name_of()),
+            Keys::Several(keys) if keys.is_empty() => {
+                Err(invalid(&"the list of keys is empty; pass at least one key"))
             }
-            Keys::Several(texts) => {
-                let keys = texts.iter().map(key).collect::<Result<_, _>>()?;
+            Keys::Several(keys) if keys.len() > several::MOST_KEYS => Err(invalid(&format_args!(
+                "a call can lock at most {} keys; split the work into batches, or lock one \
+                 broader key in every function that changes this data",
+                several::MOST_KEYS
+            ))),
+            Keys::Several(keys) => {
+                let keys = keys.iter().map(name).collect::<Result<_, _>>()?;
                 self.manager.specs_of_several(keys, options, name_of())
             }
+        }
+    }
+
+    /// The template of the first key.
+    pub(super) fn template(&self) -> &'static str {
+        match &self.keys {
+            Keys::One(key) => key.label(),
+            Keys::Several(keys) => keys.first().map_or(NO_TEMPLATE, Key::label),
         }
     }
 }

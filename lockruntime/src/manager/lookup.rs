@@ -4,11 +4,11 @@ use std::time::{Duration, SystemTime};
 
 use serde::de::DeserializeOwned;
 
-use super::{LockManager, RequestFingerprint, ResolveKey};
+use super::{LockManager, RequestFingerprint};
 use crate::backend::export::{Content, Entry};
 use crate::call::once::read_without_lending;
 use crate::error::{BackendError, BackendErrorKind, LockError, UNUSABLE_RESULT};
-use crate::key::LockKey;
+use crate::key::{IntoKey, LockKey};
 use crate::options::Mode;
 use crate::os::clock;
 use crate::stored::{self, FingerprintMatch, StoredResult, StoredValue};
@@ -27,7 +27,11 @@ pub enum ResultLookup<T> {
     Found(FoundResult<T>),
     /// The key has no result, but the [mark](crate::guide::once#after-an-interrupted-attempt) of an
     /// interrupted attempt, which may have done its work.
-    Interrupted,
+    #[non_exhaustive]
+    Interrupted {
+        /// The remaining TTL of the mark. When it ends, a retry runs the function again.
+        remaining: Duration,
+    },
     /// The key has no result, but a call with `within` or `transaction` has committed its claim.
     /// That call may have done all, some or none of its work.
     Claimed,
@@ -52,6 +56,7 @@ pub struct FoundResult<T> {
     pub remaining: Duration,
     /// When the result expires, by this machine's clock.
     pub expires: SystemTime,
+    key: LockKey,
     pub(super) stored: StoredValue,
 }
 
@@ -69,16 +74,18 @@ impl<T> FoundResult<T> {
     ///
     /// # Errors
     ///
-    /// [`LockError::InvalidKey`] if no call can have `request`: a value fails to serialize, two
+    /// [`LockError::Misuse`] if no call can have `request`: a value fails to serialize, two
     /// extras have one name, or a template has another number of placeholders than values.
     pub fn compare_fingerprint(
         &self,
         request: &RequestFingerprint,
     ) -> Result<FingerprintMatch, LockError> {
-        let invalid = |reason| LockError::invalid_key("<fingerprint>", Mode::Queue, reason);
-        Ok(self
-            .stored
-            .compare_fingerprint(&request.hash().map_err(invalid)?))
+        let hash = request.hash().map_err(|reason| LockError::Misuse {
+            key: self.key.clone(),
+            mode: Mode::Queue,
+            reason,
+        })?;
+        Ok(self.stored.compare_fingerprint(&hash))
     }
 }
 
@@ -104,6 +111,7 @@ impl<T: DeserializeOwned> ResultLookup<T> {
             function: stored.function(),
             remaining: result.keep,
             expires: clock::wall_time() + result.keep,
+            key: key.clone(),
             stored,
         }))
     }
@@ -126,7 +134,7 @@ pub(super) fn foreign_data(key: &LockKey) -> LockError {
 }
 
 impl LockManager {
-    /// Reads the result that `once` has stored for a key.
+    /// Reads the result that `once` has stored for a key, or finds out why there is none.
     ///
     /// This only reads, so it neither takes the lock nor waits for its holder. **It checks no
     /// fingerprint and no function's name**, so make sure yourself that the value may go to whoever
@@ -165,12 +173,12 @@ impl LockManager {
     ///
     /// Same as [`snapshot`](Self::snapshot), and [`LockError::NoResult`] if `T` can't read the
     /// value. The backend's error has the kind [`Unsupported`](BackendErrorKind::Unsupported) on a
-    /// quorum and on `none://`, which store no results, and on a backend of your own.
+    /// quorum and on `none://`, which store no results.
     pub async fn result<T: DeserializeOwned>(
         &self,
-        key: impl ResolveKey,
+        key: impl IntoKey,
     ) -> Result<ResultLookup<T>, LockError> {
-        let key = key.target(self)?.key;
+        let key = self.resolve_key(&key.into_key(), Mode::Queue)?;
         #[cfg(feature = "testing")]
         if let Some(result) = crate::call::once::probe::answer_lookup(&key) {
             return result.map_or(Ok(ResultLookup::Missing), |it| {
@@ -199,9 +207,9 @@ impl LockManager {
     pub async fn result_in<T: DeserializeOwned, D: Driver>(
         &self,
         pool: &impl AsDatabase<D>,
-        key: impl ResolveKey,
+        key: impl IntoKey,
     ) -> Result<ResultLookup<T>, LockError> {
-        let key = key.target(self)?.key;
+        let key = self.resolve_key(&key.into_key(), Mode::Queue)?;
         #[cfg(feature = "testing")]
         if let Some(result) = crate::call::once::probe::answer_lookup(&key) {
             return result.map_or(Ok(ResultLookup::Missing), |it| {
@@ -239,11 +247,13 @@ impl LockManager {
         if let Some(result) = entry.to_result() {
             return ResultLookup::parse(key, result);
         }
-        // A retry holds the lock for a moment even if an earlier mark refuses it.
-        if entry.is_running && self.mark(key.clone()).await?.is_none() {
-            return Ok(ResultLookup::Running);
+        let interrupted = |remaining| ResultLookup::Interrupted { remaining };
+        if !entry.is_running {
+            return Ok(interrupted(entry.remaining()));
         }
-        Ok(ResultLookup::Interrupted)
+        // A retry holds the lock for a moment even if an earlier mark refuses it.
+        let earlier_mark = self.mark(key.clone()).await?;
+        Ok(earlier_mark.map_or(ResultLookup::Running, interrupted))
     }
 
     /// Reads a key's result, or else its mark. Foreign data is an error.

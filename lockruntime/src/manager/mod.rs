@@ -2,6 +2,7 @@
 
 mod builder;
 mod current;
+mod durability;
 mod evict;
 mod inspect;
 mod lock_request;
@@ -36,13 +37,15 @@ pub use current::InstallError;
 pub(crate) use current::manager as current;
 #[cfg(any(feature = "actix", feature = "axum"))]
 pub(crate) use current::scoped;
+pub use durability::Durability;
 use lock_request::Keys;
 pub use lock_request::LockRequest;
 pub use lookup::{FoundResult, ResultLookup};
 use naming::Naming;
 pub use once_request::{Done, OnceRequest};
 pub use request_fingerprint::RequestFingerprint;
-pub use resolve::{Resolution, ResolveKey, Resolved};
+pub use resolve::{Resolution, Resolved};
+pub use results::Forgotten;
 pub use serve::ServeStop;
 #[cfg(any(feature = "cli", feature = "dashboard"))]
 pub(crate) use specs::LONGEST as LONGEST_TTL;
@@ -62,6 +65,7 @@ use crate::error::{BackendError, ConfigError};
 #[cfg(doc)]
 use crate::guard::LockGuard;
 use crate::health::Health;
+use crate::key::IntoKey;
 use crate::options::Defaults;
 use crate::os::blocking::block_on;
 use crate::redact::Redact;
@@ -94,7 +98,7 @@ use crate::watchdog::Watchdog;
 /// }
 ///
 /// # async fn service() -> Result<(), Box<dyn std::error::Error>> {
-/// let locks = LockManager::from_url("memory://")?; // in production: from_env()
+/// let locks = LockManager::memory(); // in production: from_env()
 /// locks.install()?;
 /// pay(42).await?;
 /// locks.shutdown(Duration::from_secs(10)).await;
@@ -119,9 +123,9 @@ use crate::watchdog::Watchdog;
 /// | Notice a shutdown | [`is_shutting_down`], [`shutdown_requested`] |
 /// | Set up and check the backend | [`migrate`], [`health`], [`server_info`], [`capabilities`] |
 /// | Inspect and release locks | [`list`], [`snapshot`], [`evict`] |
-/// | Manage stored results | [`stored_result`], [`interrupted`], [`forget_result`] |
+/// | Manage stored results | [`result`], [`update_result`], [`forget_result`] |
 /// | Settle unknown outcomes | [`list_interrupted`], [`resolve`] |
-/// | Manage results in your database | [`stored_result_in`], [`forget_result_in`] |
+/// | Manage results in your database | [`result_in`], [`update_result_in`], [`forget_result_in`] |
 ///
 /// [`blocking_shutdown`]: Self::blocking_shutdown
 /// [`builder`]: Self::builder
@@ -134,7 +138,6 @@ use crate::watchdog::Watchdog;
 /// [`from_url`]: Self::from_url
 /// [`health`]: Self::health
 /// [`install`]: Self::install
-/// [`interrupted`]: Self::interrupted
 /// [`is_shutting_down`]: Self::is_shutting_down
 /// [`leader`]: Self::leader
 /// [`list`]: Self::list
@@ -144,6 +147,7 @@ use crate::watchdog::Watchdog;
 /// [`memory`]: Self::memory
 /// [`migrate`]: Self::migrate
 /// [`resolve`]: Self::resolve
+/// [`result`]: Self::result
 /// [`run_to_end`]: Self::run_to_end
 /// [`scope`]: Self::scope
 /// [`serve`]: Self::serve
@@ -151,10 +155,11 @@ use crate::watchdog::Watchdog;
 /// [`shutdown`]: Self::shutdown
 /// [`shutdown_requested`]: Self::shutdown_requested
 /// [`snapshot`]: Self::snapshot
-/// [`stored_result`]: Self::stored_result
+/// [`update_result`]: Self::update_result
 /// [`from_client`]: #method.from_client
 /// [`without_storage`]: #method.without_storage
-/// [`stored_result_in`]: #method.stored_result_in
+/// [`result_in`]: #method.result_in
+/// [`update_result_in`]: #method.update_result_in
 /// [`forget_result_in`]: #method.forget_result_in
 ///
 /// # Forking
@@ -198,7 +203,8 @@ impl LockManager {
     /// an invalid character.
     #[must_use]
     pub fn memory() -> Self {
-        Self::builder().url("memory://").build().expect(
+        let builder = Self::builder().url("memory://");
+        builder.durability(Durability::Off).build().expect(
             "failed to build an in-memory lock manager; check LOCK_APP and LOCK_ENV, and that the \
              process can start a thread",
         )
@@ -376,8 +382,8 @@ impl LockManager {
 
     /// Creates a request to lock `key` without the attribute, for example to get a guard.
     ///
-    /// To lock the same key as an annotated function, build it with `key!`. `format!` produces a
-    /// different key if a value contains a `:`, and a plain `"boleto:<id>"` is one key for all ids.
+    /// Build the key with [`key!`](crate::key!), which gives the same key as the attribute, or pass
+    /// a literal without placeholders. [`IntoKey`] lists the other forms.
     ///
     /// # Examples
     ///
@@ -392,15 +398,15 @@ impl LockManager {
     /// # let tenant = "acme";
     /// # let id = 42;
     /// locks
-    ///     .lock(&key!("report:<tenant>:<id>"))
+    ///     .lock(key!("report:<tenant>:<id>"))
     ///     .wait(Duration::from_secs(5))
-    ///     .run(refresh_report(tenant, id))
+    ///     .run(|| refresh_report(tenant, id))
     ///     .await??;
     /// # Ok(()) }
     /// ```
     #[track_caller]
-    pub fn lock<'a>(&'a self, key: &'a str) -> LockRequest<'a> {
-        LockRequest::new(self, Keys::One(key))
+    pub fn lock(&self, key: impl IntoKey) -> LockRequest<'_> {
+        LockRequest::new(self, Keys::One(key.into_key()))
     }
 
     /// Creates a request to lock several keys, either all or none.
@@ -427,20 +433,17 @@ impl LockManager {
     /// # #[tokio::main] async fn main() -> Result<(), Box<dyn std::error::Error>> {
     /// # let locks = lockruntime::LockManager::memory();
     /// let ids = [7, 3];
-    /// let keys: Vec<String> = ids.iter().map(|id| key!("report:<id>")).collect();
     /// locks
-    ///     .lock_all(keys.iter().map(String::as_str))
+    ///     .lock_all(ids.iter().map(|id| key!("report:<id>")))
     ///     .wait(Duration::from_secs(5))
-    ///     .run(refresh_reports(&ids))
+    ///     .run(|| refresh_reports(&ids))
     ///     .await??;
     /// # Ok(()) }
     /// ```
     #[track_caller]
-    pub fn lock_all<'a>(&'a self, keys: impl IntoIterator<Item = &'a str>) -> LockRequest<'a> {
-        LockRequest::new(
-            self,
-            Keys::Several(keys.into_iter().take(several::MOST_KEYS + 1).collect()),
-        )
+    pub fn lock_all(&self, keys: impl IntoIterator<Item = impl IntoKey>) -> LockRequest<'_> {
+        let keys = keys.into_iter().take(several::MOST_KEYS + 1);
+        LockRequest::new(self, Keys::Several(keys.map(IntoKey::into_key).collect()))
     }
 
     /// Checks whether the backend can grant locks.

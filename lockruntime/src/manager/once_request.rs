@@ -14,7 +14,7 @@ use crate::call::once::{
 use crate::call::run;
 use crate::error::LockError;
 use crate::fingerprint::Extras;
-use crate::options::{Mode, OnInterrupted};
+use crate::options::{EffectStart, Mode, OnInterrupted};
 use crate::stored::{CallKind, Function, OnceCall, OnceOptions};
 
 /// A request to run a function once per key, created by [`LockRequest::once`].
@@ -22,19 +22,19 @@ use crate::stored::{CallKind, Function, OnceCall, OnceOptions};
 /// ```
 /// use std::time::Duration;
 ///
-/// use lockruntime::OnInterrupted;
+/// use lockruntime::{EffectStart, OnInterrupted, key};
 ///
 /// # async fn body() -> Result<(), Box<dyn std::error::Error>> {
 /// let locks = lockruntime::LockManager::memory();
-/// let day = Duration::from_hours(24);
-/// let boleto = || locks.lock("boleto:42").once(day).on_interrupted(OnInterrupted::Refuse);
-/// let pay = || async {
-///     lockruntime::start_effect(); // From here on, the bank may have charged.
-///     Ok::<_, std::io::Error>("receipt 1".to_owned())
-/// };
+/// let id = 42;
+/// let boleto = locks
+///     .lock(key!("boleto:<id>"))
+///     .once(Duration::MAX) // After a shorter TTL, a late retry would pay again.
+///     .on_interrupted(OnInterrupted::RefuseAfter(EffectStart::WithFunction));
+/// let pay = async || Ok::<_, std::io::Error>("receipt 1".to_owned());
 ///
-/// let first = boleto().run(pay()).await??;
-/// let second = boleto().run(pay()).await??;
+/// let first = boleto.clone().run(pay).await??;
+/// let second = boleto.run(pay).await??;
 /// assert!(!first.replayed && second.replayed);
 /// assert_eq!(first.value, second.value);
 /// # Ok(()) }
@@ -79,8 +79,8 @@ pub struct OnceRequest<'a, Choice = OnInterrupted> {
     message = "`once` needs `on_interrupted`, because after a crash, a deploy or a timeout, nobody \
                knows whether the work was done",
     label = "call `.on_interrupted(…)` before this",
-    note = "pass `OnInterrupted::Refuse` for work that must never repeat, such as a payment, and \
-            call `lockruntime::start_effect()` right before that work",
+    note = "pass `OnInterrupted::RefuseAfter(EffectStart::WithFunction)` for work that must never \
+            repeat, such as a payment",
     note = "pass `OnInterrupted::Run` for work that is safe to repeat, or that checks \
             `was_interrupted`"
 )]
@@ -88,6 +88,28 @@ pub trait StatesOnInterrupted {}
 
 #[diagnostic::do_not_recommend]
 impl StatesOnInterrupted for OnInterrupted {}
+
+/// Holds for `Run` and for `RefuseAfter` with an [`EffectStart`]. It only exists for its message.
+#[diagnostic::on_unimplemented(
+    message = "a request that refuses must say where its effect starts, or an `Err` after a \
+               timeout would let a retry charge again",
+    label = "expected `OnInterrupted::RefuseAfter(EffectStart::…)` or `OnInterrupted::Run`",
+    note = "if the function calls `lockruntime::start_effect()` before all such work, pass \
+            `OnInterrupted::RefuseAfter(lockruntime::EffectStart::AtStartEffect)`",
+    note = "otherwise pass `OnInterrupted::RefuseAfter(lockruntime::EffectStart::WithFunction)`, \
+            with which every `Err` leaves a mark",
+    note = "a variable for this choice has the type `OnInterrupted<EffectStart>`"
+)]
+pub trait StatesEffectStart {
+    fn into_choice(self) -> OnInterrupted<EffectStart>;
+}
+
+#[diagnostic::do_not_recommend]
+impl StatesEffectStart for OnInterrupted<EffectStart> {
+    fn into_choice(self) -> Self {
+        self
+    }
+}
 
 /// The result of a [`OnceRequest`], and whether it was replayed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -112,7 +134,7 @@ impl<'a> LockRequest<'a> {
     ///   later calls return [`LockError::NoResult`].
     /// * The call must lock exactly one key, without [`permits`](Self::permits) or
     ///   [`read`](Self::read), and no enclosing function may hold that key. Otherwise it returns
-    ///   [`LockError::InvalidKey`].
+    ///   [`LockError::Misuse`].
     /// * On a quorum, the call returns [`LockError::Unsupported`], unless a transaction stores the
     ///   result.
     /// * [`on_lost`](Self::on_lost) has no effect: a function that loses its lock is always
@@ -147,7 +169,7 @@ impl<'a, Choice> OnceRequest<'a, Choice> {
     /// fingerprint as it was. The name is part of the hash, while the order of extras isn't. See
     /// [the guide](crate::guide::key_changes#adding-data-to-a-fingerprint).
     ///
-    /// The call returns [`LockError::InvalidKey`] if it has no fingerprint, if two extras have the
+    /// The call returns [`LockError::Misuse`] if it has no fingerprint, if two extras have the
     /// same name, or if `value` fails to serialize.
     ///
     /// ```
@@ -161,14 +183,14 @@ impl<'a, Choice> OnceRequest<'a, Choice> {
     ///     let once = locks.lock("invoice:42").once(Duration::MAX);
     ///     once.on_interrupted(OnInterrupted::Run).fingerprint("1000")
     /// };
-    /// let pay = || async { Ok::<_, std::io::Error>("receipt 1".to_owned()) };
-    /// invoice().run(pay()).await??; // Before there were other currencies.
+    /// let pay = async || Ok::<_, std::io::Error>("receipt 1".to_owned());
+    /// invoice().run(pay).await??; // Before there were other currencies.
     ///
     /// let invoice_in = |currency| {
     ///     invoice().fingerprint_extra("currency", (currency != "USD").then_some(currency))
     /// };
-    /// assert!(invoice_in("USD").run(pay()).await??.replayed);
-    /// let in_euros = invoice_in("EUR").run(pay()).await;
+    /// assert!(invoice_in("USD").run(pay).await??.replayed);
+    /// let in_euros = invoice_in("EUR").run(pay).await;
     /// assert!(matches!(in_euros, Err(LockError::OtherRequest { .. })));
     /// # Ok(()) }
     /// # tokio::runtime::Builder::new_current_thread().build().unwrap().block_on(body()).unwrap();
@@ -200,11 +222,26 @@ impl<'a, Choice> OnceRequest<'a, Choice> {
     /// Sets what the call does if an earlier attempt was interrupted, which [`run`](Self::run) and
     /// [`try_run`](Self::try_run) require.
     ///
-    /// With [`OnInterrupted::Refuse`], **call [`start_effect`](crate::start_effect) before the work
-    /// that must never repeat**, or an `Err` permits a retry. Only the attribute can check that.
+    /// | Your work | Pass |
+    /// |---|---|
+    /// | Is safe to repeat | `OnInterrupted::Run` |
+    /// | Must never repeat, and any `Err` may come after it | `OnInterrupted::RefuseAfter(EffectStart::WithFunction)` |
+    /// | Must never repeat, and follows a call of [`start_effect`](crate::start_effect) | `OnInterrupted::RefuseAfter(EffectStart::AtStartEffect)` |
+    ///
     /// The refusal ends with the TTL, and a client that still retries is then charged again, so
     /// give such work the TTL `Duration::MAX`.
-    pub fn on_interrupted(mut self, on_interrupted: OnInterrupted) -> OnceRequest<'a> {
+    pub fn on_interrupted(mut self, on_interrupted: impl StatesEffectStart) -> OnceRequest<'a> {
+        let choice = on_interrupted.into_choice();
+        self.options.starts_effect =
+            choice == OnInterrupted::RefuseAfter(EffectStart::WithFunction);
+        self.choose(match choice {
+            OnInterrupted::Run => OnInterrupted::Run,
+            OnInterrupted::RefuseAfter(_) => OnInterrupted::Refuse,
+        })
+    }
+
+    /// The layer calls this directly, because it has its own rules for a handler's effects.
+    pub(crate) fn choose(mut self, on_interrupted: OnInterrupted) -> OnceRequest<'a> {
         self.options.on_interrupted = Some(on_interrupted);
         OnceRequest {
             request: self.request,
@@ -248,7 +285,7 @@ impl<'a, Choice> OnceRequest<'a, Choice> {
     /// lock.
     ///
     /// If a value is already stored, or another call stores one while this call waits, this returns
-    /// that value and drops `function` without running it.
+    /// that value and never calls `function`.
     ///
     /// # Cancel safety
     ///
@@ -263,8 +300,11 @@ impl<'a, Choice> OnceRequest<'a, Choice> {
     /// and [`LockError::NoResult`] if the stored value can't be read.
     ///
     /// The inner `Err` is the error from `function`. It isn't stored, so the next call runs its
-    /// function. After [`start_effect`](crate::start_effect), it leaves a mark.
-    pub async fn run<T: Storable, E, F>(self, function: F) -> Result<Result<Done<T>, E>, LockError>
+    /// function. After the [start of an effect](EffectStart), it leaves a mark.
+    pub async fn run<T: Storable, E, F>(
+        self,
+        function: impl FnOnce() -> F,
+    ) -> Result<Result<Done<T>, E>, LockError>
     where
         F: Future<Output = Result<T, E>>,
         Choice: StatesOnInterrupted,
@@ -283,7 +323,7 @@ impl<'a, Choice> OnceRequest<'a, Choice> {
     /// Same as [`run`](Self::run), and [`LockError::Busy`].
     pub async fn try_run<T: Storable, E, F>(
         self,
-        function: F,
+        function: impl FnOnce() -> F,
     ) -> Result<Result<Done<T>, E>, LockError>
     where
         F: Future<Output = Result<T, E>>,
@@ -295,7 +335,7 @@ impl<'a, Choice> OnceRequest<'a, Choice> {
     async fn run_in<T: Storable, E, F>(
         self,
         mode: Mode,
-        function: F,
+        function: impl FnOnce() -> F,
     ) -> Result<Result<Done<T>, E>, LockError>
     where
         F: Future<Output = Result<T, E>>,
@@ -306,6 +346,7 @@ impl<'a, Choice> OnceRequest<'a, Choice> {
             call.set_request(json);
         }
         let (format, _) = <Result<T, E> as OnceOutput>::format();
+        let function = async move { function().await };
         let function = Box::pin(stored(Arc::clone(&call), format, function));
         let (manager, in_background) = (self.request.manager, self.request.options.in_background);
         let specs = self.request.add_once(self.request.specs(mode)?, call)?;
@@ -321,9 +362,9 @@ impl<'a, Choice> OnceRequest<'a, Choice> {
 
     /// The stored value, if `error` says that there is one. Otherwise reports the error.
     pub(super) fn replay<R>(&self, format: Format<R>, error: LockError) -> Result<R, LockError> {
-        let LockRequest { site, template, .. } = self.request;
+        let site = self.request.site;
         if self.options.kind == CallKind::Function {
-            replay_or_report(format, error, site, template)
+            replay_or_report(format, error, site, self.request.template())
         } else {
             // The library's own callers may still turn such an error into an answer.
             replay(format, error).map_err(|error| site.report(error))

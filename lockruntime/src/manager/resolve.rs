@@ -13,14 +13,13 @@ use std::time::Duration;
 
 use super::LockManager;
 use super::results::Write;
-use crate::backend::InterruptedKey;
 use crate::call::once::Storable;
 use crate::error::LockError;
-use crate::key::LockKey;
+use crate::key::{IntoKey, LockKey};
 use crate::options::Mode;
 use crate::os::clock::{self, Moment};
 use crate::stored::{LARGEST_VALUE, StoredResult};
-use crate::telemetry::{self, CallSite, NO_TEMPLATE};
+use crate::telemetry::{self, CallSite};
 
 /// The TTL of the call's own mark, which is the shortest possible one (invariant 3).
 pub(super) const OWN_MARK_TTL: Duration = Duration::from_millis(1);
@@ -54,71 +53,11 @@ pub enum Resolved {
     NotMarked,
 }
 
-/// A key for [`LockManager::resolve`], [`LockManager::result`] or [`LockManager::update_result`]: a
-/// string as [`LockManager::lock`] takes it, a [`LockKey`], or an [`InterruptedKey`] from a list.
-pub trait ResolveKey {
-    #[doc(hidden)]
-    fn target(&self, locks: &LockManager) -> Result<Target, LockError>;
-}
-
-/// The key to resolve. This type can't be named outside the crate, which seals [`ResolveKey`].
-#[derive(Debug)]
-pub struct Target {
-    pub(super) key: LockKey,
-    /// The mark that the caller saw.
-    entry: Option<InterruptedKey>,
-}
-
-impl ResolveKey for str {
-    fn target(&self, locks: &LockManager) -> Result<Target, LockError> {
-        Ok(Target {
-            key: locks.key_by_hand(self)?,
-            entry: None,
-        })
-    }
-}
-
-impl ResolveKey for String {
-    fn target(&self, locks: &LockManager) -> Result<Target, LockError> {
-        self.as_str().target(locks)
-    }
-}
-
-impl ResolveKey for LockKey {
-    fn target(&self, locks: &LockManager) -> Result<Target, LockError> {
-        Ok(Target {
-            key: self.clone().redact(locks.redaction(), NO_TEMPLATE),
-            entry: None,
-        })
-    }
-}
-
-impl ResolveKey for InterruptedKey {
-    fn target(&self, locks: &LockManager) -> Result<Target, LockError> {
-        let reason = "no list contains this key; pass an unchanged entry, or the key as a string";
-        let Some(key) = LockKey::as_listed(&self.key) else {
-            let shown = locks.redaction().shown(&self.key, NO_TEMPLATE);
-            let text = shown.as_ref().map_or(&self.key, |shown| &shown.text);
-            return Err(LockError::invalid_key(text, Mode::Reject, reason));
-        };
-        Ok(Target {
-            key: key.redact(locks.redaction(), NO_TEMPLATE),
-            entry: Some(self.clone()),
-        })
-    }
-}
-
-impl<K: ResolveKey + ?Sized> ResolveKey for &K {
-    fn target(&self, locks: &LockManager) -> Result<Target, LockError> {
-        K::target(self, locks)
-    }
-}
-
 impl LockManager {
     /// Records what an interrupted attempt has done, so that its retries aren't refused any more.
     ///
     /// `key` is an entry of [`list_interrupted`](Self::list_interrupted), or a key as
-    /// [`lock`](Self::lock) takes it. This method locks the key without waiting, and only runs
+    /// [`lock`](Self::lock) takes it. This method locks the key without waiting, and only calls
     /// `ask` if the key is still marked. `ask` finds out what happened, usually from your bank. It
     /// may write idempotently, for example a row that the function saves after its charge. But it
     /// **must not move money**, because nothing protects a charge that it sends.
@@ -159,14 +98,14 @@ impl LockManager {
     /// # Examples
     ///
     /// ```
-    /// use lockruntime::{LockManager, Resolution, Resolved};
+    /// use lockruntime::{LockManager, Resolution, Resolved, key};
     ///
     /// type Error = Box<dyn std::error::Error + Send + Sync>;
     ///
     /// /// Records the receipt that an operator has found in the bank's statement.
     /// async fn confirm(locks: &LockManager, id: u64, receipt: String) -> Result<Resolved, Error> {
-    ///     let answer = async { Ok::<_, Error>(Resolution::Done(receipt)) };
-    ///     locks.resolve(format!("boleto:{id}"), answer).await?
+    ///     let answer = async || Ok::<_, Error>(Resolution::Done(receipt));
+    ///     locks.resolve(key!("boleto:<id>"), answer).await?
     /// }
     /// # let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
     /// # let resolved = runtime.block_on(confirm(&LockManager::memory(), 42, "r-1".into()));
@@ -181,29 +120,34 @@ impl LockManager {
     /// # Errors
     ///
     /// Same as [`LockRequest::run`](crate::LockRequest::run), and [`LockError::Unsupported`] if the
-    /// backend has no marks, or [`LockError::InvalidKey`] if an enclosing function holds the key.
+    /// backend has no marks, or [`LockError::Misuse`] if an enclosing function holds the key.
     ///
     /// After an error the answer may or may not have been recorded. You can repeat the call with
     /// the same entry, which only resolves the mark that it was listed for. **Don't repeat a fixed
-    /// `NotDone` with a string key**, because a retry may have charged and left a new mark since.
+    /// `NotDone` with any other key**, because a retry may have charged and left a new mark since.
     ///
     /// The inner `Err` is the error from `ask`.
-    pub async fn resolve<T: Storable, E>(
+    pub async fn resolve<T: Storable, E, F>(
         &self,
-        key: impl ResolveKey,
-        ask: impl Future<Output = Result<Resolution<T>, E>>,
-    ) -> Result<Result<Resolved, E>, LockError> {
+        key: impl IntoKey,
+        ask: impl FnOnce() -> F,
+    ) -> Result<Result<Resolved, E>, LockError>
+    where
+        F: Future<Output = Result<Resolution<T>, E>>,
+    {
         let mut drops_value = false;
         let ask_for_json = async {
-            let Resolution::Done(value) = ask.await? else {
+            let Resolution::Done(value) = ask().await? else {
                 return Ok(Resolution::NotDone);
             };
             let json = value.write().and_then(Result::ok);
             drops_value = json.as_ref().is_none_or(|json| json.len() > LARGEST_VALUE);
             Ok(Resolution::Done(json))
         };
-        let Target { key, entry } = key.target(self)?;
-        let is_expected = |asked_at, ttl| entry.is_none_or(|it| it.is_same_mark(asked_at, ttl));
+        let given = key.into_key();
+        let key = self.resolve_key(&given, Mode::Reject)?;
+        let listed = given.listed_mark();
+        let is_expected = |asked_at, ttl| listed.is_none_or(|it| it.is_same_mark(asked_at, ttl));
         let resolved = self
             .resolve_mark(key.clone(), is_expected, ask_for_json)
             .await

@@ -9,11 +9,25 @@ use crate::backend::{Backend, BoxFuture, Replaced, Replacement};
 use crate::call::{CallSpecs, nesting, run};
 use crate::error::{BackendError, LockError};
 use crate::guard::HeldLock;
-use crate::key::LockKey;
+use crate::key::{IntoKey, LockKey};
 use crate::options::{AcquireOptions, Mode};
 use crate::os::clock::{self, Moment};
 use crate::stored::{CallKind, OnceCall, OnceOptions, StoredResult};
 use crate::telemetry::NO_TEMPLATE;
+
+/// The outcome of [`LockManager::forget_result`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[must_use = "nothing was changed unless this is `Deleted`"]
+#[non_exhaustive]
+pub enum Forgotten {
+    /// The result is deleted, together with any marks, so the next call runs the function.
+    Deleted,
+    /// Nothing changed, because the key has no result, but the mark of an interrupted attempt.
+    /// Settle that with [`resolve`](LockManager::resolve).
+    OnlyMarked,
+    /// Nothing changed, because the key has no result and no such mark.
+    Missing,
+}
 
 /// A call with `once` that only exists for what its release stores. It is in reject mode, so it
 /// never waits, and a key that has a result never gives it the lock.
@@ -85,66 +99,48 @@ impl Write {
 }
 
 impl LockManager {
-    /// Returns the remaining TTL of the result that `once` has stored for this key.
+    /// Deletes a key's stored `once` result, so the next call runs as if it were the first.
     ///
-    /// `None` means that no result is stored, although a mark may still refuse the next call. This
-    /// method is read-only. It doesn't see the results of `within` and `transaction`, which are in
-    /// your database, so use `stored_result_in` for those. For the value, use
-    /// [`result`](Self::result).
-    ///
-    /// # Cancel safety
-    ///
-    /// This method is cancel safe.
-    ///
-    /// # Errors
-    ///
-    /// Same as [`snapshot`](Self::snapshot).
-    pub async fn stored_result(&self, key: &str) -> Result<Option<Duration>, LockError> {
-        self.result_ttl(self.key_by_hand(key)?).await
-    }
-
-    /// Returns the remaining TTL of the [mark](crate::guide::once#after-an-interrupted-attempt)
-    /// that an interrupted `once` attempt has left, or `None` if there is no mark.
-    ///
-    /// An attempt whose process has died counts as running until its lease expires. This method is
-    /// read-only.
-    ///
-    /// # Cancel safety
-    ///
-    /// This method is cancel safe.
-    ///
-    /// # Errors
-    ///
-    /// Same as [`snapshot`](Self::snapshot).
-    pub async fn interrupted(&self, key: &str) -> Result<Option<Duration>, LockError> {
-        self.mark(self.key_by_hand(key)?).await
-    }
-
-    /// Deletes a key's stored `once` result and any mark of an interrupted attempt, so the next
-    /// call runs as if it were the first. Returns whether there was a result or a mark.
-    ///
-    /// To clear only a mark, use [`resolve`](Self::resolve), because this method would also delete
-    /// the result of a retry that has paid since you looked. To correct a value, use
+    /// If the key only has the mark of an interrupted attempt, this changes nothing, and returns
+    /// [`Forgotten::OnlyMarked`]. That attempt may have done its work, so find out, and record the
+    /// answer with [`resolve`](Self::resolve). To correct a value, use
     /// [`update_result`](Self::update_result), which lets no retry run.
     ///
     /// A function that is currently running will still store its result, and so will one whose
     /// [result is late](crate::guide::guarantees#a-result-that-is-late).
     ///
     /// Pass the key that you would pass to [`lock`](Self::lock). For a function with
-    /// `key = "boleto:<id>"`, that is `&key!("boleto:<id>")`. Results of `within` and `transaction`
+    /// `key = "boleto:<id>"`, that is `key!("boleto:<id>")`. Results of `within` and `transaction`
     /// are in your database, so use `forget_result_in` for those.
     ///
     /// # Cancel safety
     ///
-    /// If you drop the future, the result and the mark may still be deleted.
+    /// If you drop the future, the result may still be deleted.
     ///
     /// # Errors
     ///
     /// Same as [`snapshot`](Self::snapshot).
-    pub async fn forget_result(&self, key: &str) -> Result<bool, LockError> {
-        let key = self.key_by_hand(key)?;
-        let mark = self.mark(key.clone()).await?;
-        Ok(self.delete_result(key).await?.or(mark).is_some())
+    pub async fn forget_result(&self, key: impl IntoKey) -> Result<Forgotten, LockError> {
+        let key = self.resolve_key(&key.into_key(), Mode::Queue)?;
+        self.forget_in_backend(&key, false).await
+    }
+
+    /// `was_committed` says that the caller has just deleted a result or a claim in its database.
+    pub(crate) async fn forget_in_backend(
+        &self,
+        key: &LockKey,
+        was_committed: bool,
+    ) -> Result<Forgotten, LockError> {
+        // Deleting clears the marks too, and a mark without a result may belong to a charge.
+        if was_committed || self.result_ttl(key.clone()).await?.is_some() {
+            self.ask_about(key.clone(), |backend, record| backend.result(record, true))
+                .await?;
+            return Ok(Forgotten::Deleted);
+        }
+        Ok(match self.mark(key.clone()).await? {
+            Some(_) => Forgotten::OnlyMarked,
+            None => Forgotten::Missing,
+        })
     }
 
     pub(crate) async fn replace_result(
@@ -175,12 +171,6 @@ impl LockManager {
 
     pub(crate) async fn result_ttl(&self, key: LockKey) -> Result<Option<Duration>, LockError> {
         self.ask_about(key, |backend, record| backend.result(record, false))
-            .await
-    }
-
-    /// Deletes the marks too, and returns the TTL that the result had left.
-    pub(crate) async fn delete_result(&self, key: LockKey) -> Result<Option<Duration>, LockError> {
-        self.ask_about(key, |backend, record| backend.result(record, true))
             .await
     }
 

@@ -8,7 +8,7 @@ use crate::backend::none::NoStorage;
 use crate::backend::postgres::{NeverPromoted, PostgresBackend};
 #[cfg(feature = "redis")]
 use crate::backend::redis::{RedisBackend, url as redis_url};
-use crate::backend::{Backend, NameHash, Named, UrlNames};
+use crate::backend::{Backend, FirstUse, NameHash, Named, UrlNames};
 use crate::error::ConfigError;
 use crate::net::credentials::CredentialsSource;
 use crate::net::lock_url::{self, LockUrl};
@@ -40,10 +40,11 @@ const OTHER_FORMS: [(&str, &str); 2] = [
 /// Creates the backend that [`LockManager::from_url`](crate::LockManager::from_url) would use for
 /// this URL.
 ///
-/// Use this to wrap a built-in backend in your own. Give each backend to only one manager.
+/// Use this to wrap a built-in backend in your own. A server's backend only serves one manager, so
+/// building a second one with it fails.
 ///
 /// The manager takes `app` and `env` from its builder or the variables, and isn't built if this URL
-/// has other names. A wrapper keeps that check if it forwards [`Backend::capabilities`].
+/// has other names. A wrapper keeps both checks if it forwards [`Backend::capabilities`].
 ///
 /// # Errors
 ///
@@ -51,13 +52,17 @@ const OTHER_FORMS: [(&str, &str); 2] = [
 pub fn backend_from_url(url: &str) -> Result<Arc<dyn Backend>, ConfigError> {
     let url = read(url)?;
     let backend = Storage::default().backend_of(&url)?.backend;
-    if !backend.capabilities().across_processes {
+    if url.scheme == NO_STORAGE {
         return Ok(backend);
     }
-    let names = UrlNames {
-        app: url.app.as_deref().map(NameHash::of),
-        environment: url.environment.as_deref().map(NameHash::of),
+    let mut names = UrlNames {
+        first_use: Some(FirstUse::new()),
+        ..UrlNames::default()
     };
+    if backend.capabilities().across_processes {
+        names.app = url.app.as_deref().map(NameHash::of);
+        names.environment = url.environment.as_deref().map(NameHash::of);
+    }
     Ok(Arc::new(Named { backend, names }))
 }
 

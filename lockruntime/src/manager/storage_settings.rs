@@ -155,21 +155,6 @@ impl LockManagerBuilder {
         self.release_timeout(time)
     }
 
-    /// States that your Redis servers have `appendfsync always` and `no-appendfsync-on-rewrite no`,
-    /// which calls with `on_interrupted = "refuse"` [need](crate::guide::redis#durability). The
-    /// environment variable `LOCK_APPENDFSYNC=always` does the same.
-    ///
-    /// Use this if your user may not call `CONFIG GET`, and verify both settings on each master and
-    /// replica first. **If the statement is wrong, a retry can pay again after a power failure.** It
-    /// only counts for a setting that the server hides, and every other check stays on.
-    ///
-    /// Other backends ignore it. One from [`backend_from_url`](crate::backend_from_url) only reads
-    /// the variable.
-    pub fn assume_appendfsync_always(mut self) -> Self {
-        self.storage.is_fsync_stated = true;
-        self
-    }
-
     /// Names the standbys of PostgreSQL that no failover promotes, such as read replicas, so that
     /// calls with `on_interrupted = "refuse"` don't [wait for them](crate::guide::postgres#standbys).
     /// The environment variable `LOCK_NEVER_PROMOTED` adds more, separated by commas.
@@ -190,8 +175,8 @@ impl LockManagerBuilder {
     }
 
     /// Acquires a lock only if at least this many replicas have stored it. Otherwise the lock is
-    /// released, and the call returns
-    /// [`LockError::NotReplicated`](crate::LockError::NotReplicated). Renewals are confirmed in the
+    /// released, and the call's error has the kind
+    /// [`NotReplicated`](crate::BackendErrorKind::NotReplicated). Renewals are confirmed in the
     /// same way: if too few replicas store the renewals, the lock is lost when its lease expires.
     /// In a URL, write `?confirm_replicas=1`.
     ///

@@ -1,13 +1,12 @@
 //! Calls that acquire their lock, run a transaction, and release the lock.
 
 use std::sync::Arc;
-use std::time::Duration;
 
-use super::{Done, LockManager, LockRequest, OnceRequest};
+use super::{Done, Forgotten, LockManager, LockRequest, OnceRequest};
 use crate::call::once::{OnceOutput, Storable};
 use crate::call::{CallSpecs, nesting, run};
 use crate::error::LockError;
-use crate::key::LockKey;
+use crate::key::{IntoKey, LockKey};
 use crate::options::Mode;
 use crate::stored::{OnceCall, StoredResult};
 use crate::transaction::{self, AsDatabase, Database, Driver, Plan, Progress};
@@ -120,26 +119,6 @@ impl<Choice> OnceRequest<'_, Choice> {
 }
 
 impl LockManager {
-    /// Like [`stored_result`](Self::stored_result), but also looks in this database, for a function
-    /// with `once` and either `within` or `transaction`.
-    ///
-    /// # Cancel safety
-    ///
-    /// This method is cancel safe.
-    ///
-    /// # Errors
-    ///
-    /// Same as [`snapshot`](Self::snapshot), including errors from the database.
-    pub async fn stored_result_in<D: Driver>(
-        &self,
-        pool: &impl AsDatabase<D>,
-        key: &str,
-    ) -> Result<Option<Duration>, LockError> {
-        let kept = self.committed(pool.database(), self.key_by_hand(key)?, false);
-        let kept = kept.await?.map(|result| result.keep);
-        Ok(kept.max(self.stored_result(key).await?))
-    }
-
     /// Like [`forget_result`](Self::forget_result), for a function with `once` and either `within`
     /// or `transaction`. It also deletes the result or the claim in this database. Earlier holders
     /// of the key stay fenced.
@@ -159,14 +138,14 @@ impl LockManager {
     pub async fn forget_result_in<D: Driver>(
         &self,
         pool: &impl AsDatabase<D>,
-        key: &str,
-    ) -> Result<bool, LockError> {
-        let parsed = self.key_by_hand(key)?;
+        key: impl IntoKey,
+    ) -> Result<Forgotten, LockError> {
+        let key = self.resolve_key(&key.into_key(), Mode::Queue)?;
         let forget = async {
-            let kept = self.committed(pool.database(), parsed.clone(), true);
-            Ok(kept.await?.is_some() | self.forget_result(key).await?)
+            let committed = self.committed(pool.database(), key.clone(), true).await?;
+            self.forget_in_backend(&key, committed.is_some()).await
         };
-        self.run_without_holder(&parsed, forget).await?
+        self.run_without_holder(&key, forget).await?
     }
 
     /// The result or the claim that the database has. With `forget`, deletes it.

@@ -13,12 +13,12 @@ use std::time::Duration;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
+use super::LockManager;
 use super::lookup::{ResultLookup, unusable_value};
-use super::{LockManager, ResolveKey};
 use crate::backend::{Replaced, Replacement};
 use crate::call::once::{read_without_lending, write_if_readable};
 use crate::error::LockError;
-use crate::key::{LockKey, is_layer_key};
+use crate::key::{IntoKey, LockKey, is_layer_key};
 use crate::options::Mode;
 #[cfg(feature = "transaction")]
 use crate::os::{backoff::Backoff, clock};
@@ -96,7 +96,7 @@ impl LockManager {
     /// - [`LockError::InvalidKey`] for a key of `web::IdempotencyKeys`.
     pub async fn update_result<T: Serialize + DeserializeOwned>(
         &self,
-        key: impl ResolveKey,
+        key: impl IntoKey,
         mut change: impl FnMut(&mut T),
     ) -> Result<ResultLookup<T>, LockError> {
         let key = self.key_to_update(key)?;
@@ -126,7 +126,7 @@ impl LockManager {
     pub async fn update_result_in<T: Serialize + DeserializeOwned, D: Driver>(
         &self,
         pool: &impl AsDatabase<D>,
-        key: impl ResolveKey,
+        key: impl IntoKey,
         mut change: impl FnMut(&mut T),
     ) -> Result<ResultLookup<T>, LockError> {
         let key = self.key_to_update(key)?;
@@ -225,8 +225,8 @@ impl LockManager {
         }
     }
 
-    fn key_to_update(&self, key: impl ResolveKey) -> Result<LockKey, LockError> {
-        let key = key.target(self)?.key;
+    fn key_to_update(&self, key: impl IntoKey) -> Result<LockKey, LockError> {
+        let key = self.resolve_key(&key.into_key(), Mode::Queue)?;
         if is_layer_key(key.as_str()) {
             // Its value also identifies its request, so a changed one could go to another.
             let reason = "this key belongs to the Idempotency-Key layer, whose responses can't be \

@@ -85,8 +85,8 @@ impl LockRequest<'_> {
     /// # Errors
     ///
     /// - [`LockError::WaitTimedOut`]. Your transaction is still usable.
-    /// - [`LockError::Backend`] or [`LockError::Permission`] if a statement has failed. Roll back.
-    /// - [`LockError::InvalidKey`] if no transaction is open, or the request has an option that
+    /// - [`LockError::Backend`] if a statement has failed. Roll back.
+    /// - [`LockError::Misuse`] if no transaction is open, or the request has an option that
     ///   needs a backend, such as a lease.
     pub async fn acquire_within<M>(self, tx: impl TransactionClient<M>) -> Result<(), LockError> {
         self.within(Mode::Queue, None)?.enter(tx).await

@@ -16,8 +16,9 @@ use serde_json::{Value, json};
 #[cfg(feature = "cli")]
 use crate::backend::ServerInfo;
 use crate::backend::{Held, Holder, Listed, LockState, RenewalState, Snapshot, WaitingTicket};
+use crate::deceptive::is_deceptive;
 use crate::error::{BackendError, BackendErrorKind, LockError};
-use crate::key::{decode, is_deceptive};
+use crate::key::decode;
 use crate::os::clock::{self, Moment};
 pub(crate) use commands::Advice;
 #[cfg(feature = "dashboard")]

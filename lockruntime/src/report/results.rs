@@ -7,7 +7,8 @@ use serde_json::{Value, json};
 
 use super::{is_forever, millis, start};
 use crate::backend::export::{Content, Entry};
-use crate::key::{decode, escape_deceptive, is_deceptive};
+use crate::deceptive::{escape_deceptive, is_deceptive};
+use crate::key::decode;
 use crate::os::clock;
 use crate::stored::{FOREVER, StoredResult, StoredValue, is_claim};
 

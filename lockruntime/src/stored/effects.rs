@@ -137,6 +137,11 @@ impl OnceCall {
             || self.interrupted_inside.load(SeqCst)
     }
 
+    /// Whether the function, which has returned, has only had effects that it took back.
+    pub(crate) fn has_taken_all_back(&self) -> bool {
+        self.effects.close() == OwnEffects::AllTakenBack && self.has_done_nothing()
+    }
+
     /// Whether the function, which has returned, has declared that it did nothing. If in doubt,
     /// this says no, because a yes lets a retry run the function again.
     pub(crate) fn has_done_nothing(&self) -> bool {

@@ -123,10 +123,10 @@ mod tests {
     use super::Reason::{Effect, InnerCall};
     use super::Unstored::{Declined, Error, NotStarted, Status};
     use super::*;
-    use crate::options::OnInterrupted::{Refuse, Run};
+    use crate::options::OnInterrupted::Run;
 
     const PLAIN_ERROR: Failure = Failure {
-        on_interrupted: Refuse,
+        on_interrupted: OnInterrupted::Refuse,
         own_effects: NeverStarted,
         has_interrupted_inner: false,
         has_unknown_inner: false,
@@ -172,7 +172,7 @@ mod tests {
             (NeverStarted, false, true, Some(InnerCall)),
             (AllTakenBack, true, false, Some(InnerCall)),
         ] {
-            for on_interrupted in [Refuse, Run] {
+            for on_interrupted in [OnInterrupted::Refuse, Run] {
                 let failure = Failure {
                     on_interrupted,
                     own_effects,

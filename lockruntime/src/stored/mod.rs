@@ -68,6 +68,8 @@ pub(crate) struct OnceOptions {
     pub(crate) function: Function,
     /// Only a transaction can leave this out. Its work rolls back, so its mark binds no retry.
     pub(crate) on_interrupted: Option<OnInterrupted>,
+    /// The attempt starts an effect before its function does anything.
+    pub(crate) starts_effect: bool,
     pub(crate) largest_value: usize,
     pub(crate) kind: CallKind,
     /// The lock's storage gets the result. With `transaction`, usually only the database does.
@@ -80,6 +82,7 @@ impl OnceOptions {
             keep: keep.min(FOREVER),
             function: Function::default(),
             on_interrupted: None,
+            starts_effect: false,
             largest_value: LARGEST_VALUE,
             kind: CallKind::Function,
             stores_with_lock: true,

@@ -7,6 +7,8 @@ pub(crate) enum CutOff {
     AtLimit,
     /// Its caller has dropped it, and it has no `once`.
     Dropped,
+    /// The same inside a future that runs to its end, whose author believes it to be protected.
+    DroppedInsideRunToEnd,
     /// Its attempt with `once` leaves a mark, and no other warning says why.
     LeftMark,
     /// It runs again after such an attempt.

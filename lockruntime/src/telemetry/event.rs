@@ -16,7 +16,7 @@ pub struct Subject<'a> {
     /// key.
     pub key: &'a LockKey,
     /// The key with its placeholders, as in the attribute. `(none)` if the call has no template;
-    /// see [`LockRequest::template`](crate::LockRequest::template).
+    /// see [`Key::template`](crate::Key::template).
     pub template: &'static str,
     /// The mode of the call.
     pub mode: Mode,

@@ -6,8 +6,8 @@
 //!
 //! A program whose set-up is wrong often has no subscriber either, so those errors also go to
 //! stderr, once. `tracing` can't tell us whether anybody sees its line, because a layer that exports
-//! traces enables every event. Two mistakes that return no error go there too: a key whose
-//! placeholder isn't filled, and work that is skipped because its backend was never reached.
+//! traces enables every event. Work that is skipped because its backend was never reached goes
+//! there too, because it returns no error.
 
 use std::fmt::Display;
 use std::io::Write;
@@ -20,7 +20,6 @@ use super::log_limit::LogLimit;
 use super::observer::call_safely;
 use super::{metrics, trace};
 use crate::error::{BackendErrorKind, LockError};
-use crate::placeholder;
 
 /// Lines from the same place with the same variant of error count as repeats.
 type Line = (CallSite, Discriminant<LockError>);
@@ -29,11 +28,6 @@ static LIMIT: LazyLock<LogLimit<Line>> = LazyLock::new(LogLimit::default);
 /// Limits the lines about skipped calls. An outage and a wrong database number are both
 /// `LockError::Backend`, so with one limit, the outage's warning could hide the mistake's error.
 static SKIPPED_LIMIT: LazyLock<LogLimit<Line>> = LazyLock::new(LogLimit::default);
-
-const UNFILLED_KEY: &str = "a key seems to contain a placeholder such as <id> or {id}, but a plain \
-    string isn't filled in, so all values share one lock and one stored result; build the key with \
-    `lockruntime::key!(\"boleto:<id>\")`, or ignore this line if the brackets are part of the key \
-    (only debug builds check this)";
 
 /// The place in the source code that makes a call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -70,11 +64,19 @@ impl CallSite {
         self.location
     }
 
-    /// Reports a key that was meant as a template. The line omits it, because it may be private.
-    #[inline]
-    pub(crate) fn check_key(self, text: &str) {
-        if placeholder::is_unfilled(text) {
-            WrongSetUp::UnfilledKey.write_to_stderr_once(self, &UNFILLED_KEY);
+    /// Reports a literal key that was meant as a template. Any other invalid key comes from a
+    /// client's value, but this one fails every call.
+    #[cold]
+    pub(crate) fn report_unfilled(self, error: &LockError) {
+        WrongSetUp::UnfilledKey.write_to_stderr_once(self, error);
+        self.log_mistake(error);
+    }
+
+    fn log_mistake(self, error: &LockError) {
+        if let Some(location) = self.location
+            && LIMIT.claim_line((self, discriminant(error)))
+        {
+            trace::mistake(location, error);
         }
     }
 
@@ -87,11 +89,7 @@ impl CallSite {
         if let Some(kind) = WrongSetUp::of(&error) {
             kind.write_to_stderr_once(self, &error);
         }
-        if let Some(location) = self.location
-            && LIMIT.claim_line((self, discriminant(&error)))
-        {
-            trace::mistake(location, &error);
-        }
+        self.log_mistake(&error);
         error
     }
 
@@ -134,6 +132,7 @@ fn concerns_one_call(error: &LockError) -> bool {
         | LockError::CommitUnknown { .. }
         | LockError::HoldCapReached { .. }
         | LockError::Interrupted { .. }
+        | LockError::InvalidKey { .. }
         | LockError::InvalidPermits { .. }
         | LockError::Lost { .. }
         | LockError::NoResult { .. }
@@ -142,16 +141,14 @@ fn concerns_one_call(error: &LockError) -> bool {
         | LockError::SelfDeadlock { .. }
         | LockError::SharedThread { .. }
         | LockError::WaitTimedOut { .. } => true,
-        LockError::InvalidKey { misused, .. } => !misused,
-        LockError::Backend { source, .. } | LockError::Permission { source, .. } => {
+        LockError::Backend { source, .. } => {
             let has_run = error.is_rolled_back() || source.is_after_work();
             let is_callers_fault = error.backend_failure().is_none();
             has_run || is_callers_fault || source.kind() == BackendErrorKind::Foreign
         }
         LockError::InvalidLease { .. }
-        | LockError::NoQuorum { .. }
+        | LockError::Misuse { .. }
         | LockError::NotConfigured { .. }
-        | LockError::NotReplicated { .. }
         | LockError::ShuttingDown { .. }
         | LockError::Unsupported { .. } => false,
     }
@@ -159,9 +156,9 @@ fn concerns_one_call(error: &LockError) -> bool {
 
 /// For an error that no caller gets. A mistake has its own line, and an outage is only logged.
 pub(crate) fn report_unreached(error: &LockError) {
-    if let LockError::Backend { source, .. } | LockError::NoQuorum { source, .. } = error
+    if let LockError::Backend { source, .. } = error
         && let Some(unreached) = source.unreached()
-        && error.is_retryable()
+        && source.kind().is_transient()
     {
         let line = format!(
             "work was skipped, because the lock backend hasn't been reached yet; check the lock \
@@ -190,14 +187,13 @@ static WRITTEN: AtomicU8 = AtomicU8::new(0);
 
 impl WrongSetUp {
     fn of(error: &LockError) -> Option<Self> {
-        let (LockError::Backend { source, .. } | LockError::Permission { source, .. }) = error
-        else {
+        let LockError::Backend { source, .. } = error else {
             return matches!(error, LockError::NotConfigured { .. }).then_some(Self::NoManager);
         };
         match source.kind() {
             BackendErrorKind::Permission => Some(Self::Permission),
             BackendErrorKind::Tls => Some(Self::Tls),
-            BackendErrorKind::Unsupported => Some(Self::Unsupported),
+            BackendErrorKind::Undeclared | BackendErrorKind::Unsupported => Some(Self::Unsupported),
             BackendErrorKind::Protocol => (!source.was_sent()).then_some(Self::Handshake),
             BackendErrorKind::Foreign
             | BackendErrorKind::NoQuorum

@@ -68,8 +68,7 @@ pub(crate) use span::{CallSpan, in_current_span};
 pub(crate) use stuck::{StuckCalls, StuckCounts};
 pub(crate) use trace::{advise, resolved, started};
 
-/// The template of a lock that was acquired without the attribute.
-pub(crate) const NO_TEMPLATE: &str = "(none)";
+pub(crate) use crate::key::NO_TEMPLATE;
 
 thread_local! {
     /// The observer of the manager whose watchdog runs on this thread. Events of the storage go to it.

@@ -96,6 +96,15 @@ pub(super) fn cut_off(what: CutOff, lock: Subject<'_>, function: &str) {
              it finish, use `RunToEnd`, or spawn the call; see \
              `guide::cancellation` and `guide::frameworks`"
         ),
+        CutOff::DroppedInsideRunToEnd => log!(
+            warn,
+            lock,
+            function,
+            "locked function was dropped inside `RunToEnd` before it finished, so a write may \
+             still be in flight when the next holder starts; a timeout, `select!` or `try_join` \
+             inside that layer still drops it, so add your timeout layer after `RunToEnd`, and \
+             await concurrent calls with `join!`; see `guide::cancellation`"
+        ),
         CutOff::LeftMark => log!(
             warn,
             lock,
@@ -291,10 +300,9 @@ pub(super) fn event(event: &Event<'_>) {
             log!(debug, lock, error = %format_args!("{error:#}"), "transaction failed");
         }
         // A missing `GRANT` fails every call, so `CallSite` logs it instead.
-        Event::TransactionFailed {
-            lock,
-            error: error @ LockError::Permission { .. },
-        } if error.is_mistake() => {
+        Event::TransactionFailed { lock, error }
+            if error.lacks_permission() && error.is_mistake() =>
+        {
             log!(debug, lock, error = %format_args!("{error:#}"), "transaction failed");
         }
         Event::TransactionFailed { lock, error } => {

@@ -11,6 +11,7 @@ use tokio::runtime::{Handle, RuntimeFlavor};
 
 use crate::backend::memory::MemoryBackend;
 use crate::error::ConfigError;
+use crate::key::IntoKey;
 use crate::manager::{LockManager, LockManagerBuilder};
 use crate::os::clock::virtual_time;
 pub use faulty::FaultyBackend;
@@ -163,13 +164,15 @@ impl TestLocks {
     /// # Panics
     ///
     /// Panics if the key isn't valid, for example if it is empty.
-    pub fn forget(&self, key: &str) {
-        let record = self.manager.record(key);
+    pub fn forget(&self, key: impl IntoKey) {
+        let record = self.manager.record(&key.into_key());
         let record = record.unwrap_or_else(|error| panic!("{error}"));
         self.storage.forget(Some(&record));
     }
 
-    /// Makes the backend lose all locks, like a server that restarts without its data.
+    /// Makes the backend lose all locks, results and marks, like a server that restarts without its
+    /// data. It has no [declaration](crate::guide::redis#declaring-a-server), so a retry then runs
+    /// its function again, even with `"refuse"`.
     pub fn forget_all(&self) {
         self.storage.forget(None);
     }

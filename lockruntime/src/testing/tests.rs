@@ -42,7 +42,7 @@ async fn a_process_that_is_cut_off_is_stopped_before_the_next_one_enters() {
     let ours = TestLocks::new();
     let theirs = ours.another_process();
     let start = Instant::now();
-    let body = async {
+    let body = async || {
         ours.cut();
         std::future::pending::<()>().await;
     };
@@ -151,7 +151,7 @@ fn a_second_runtime_of_the_thread_has_a_time_that_goes_on() {
             let locks = TestLocks::new();
             let start = Instant::now();
             let lock = locks.manager().lock("boleto:42").lease(MINUTE);
-            let capped = lock.max_hold(MINUTE * 60).run(std::future::pending::<()>());
+            let capped = lock.max_hold(MINUTE * 60).run(std::future::pending::<()>);
             let error = capped.await.unwrap_err();
             assert!(
                 matches!(error, LockError::HoldCapReached { .. }),
@@ -170,10 +170,10 @@ async fn the_keys_of_a_nested_call_share_one_wait() {
     let hold = |key, time| {
         locks
             .lock(key)
-            .run(async move { tokio::time::sleep(time).await })
+            .run(async move || tokio::time::sleep(time).await)
     };
-    let both = locks.lock_all(["a", "b"]).wait(second * 3).run(async {});
-    let body = async { tokio::join!(hold("a", second * 2), hold("b", second * 4), both) };
+    let both = locks.lock_all(["a", "b"]).wait(second * 3).run(async || {});
+    let body = async || tokio::join!(hold("a", second * 2), hold("b", second * 4), both);
     let (.., both) = locks.lock_all(["a", "b"]).run(body).await.unwrap();
     let Err(LockError::WaitTimedOut { waited, .. }) = both else {
         panic!("{both:?}")
@@ -188,7 +188,7 @@ async fn after_its_wait_a_call_tries_the_other_keys_together_and_names_that_wait
     let (wait, request) = (Duration::from_millis(500), Duration::from_millis(5));
     let keys: Vec<_> = (0..1_000).map(|key| format!("seat:{key:03}")).collect();
     let all = || {
-        let all = ours.manager().lock_all(keys.iter().map(String::as_str));
+        let all = ours.manager().lock_all(keys.iter().map(crate::raw));
         all.wait(wait).acquire()
     };
     let last = theirs.manager().lock("seat:999").acquire().await.unwrap();
@@ -217,7 +217,7 @@ async fn a_result_is_stored_although_the_function_releases_early() {
             .lock("boleto:42")
             .once(MINUTE)
             .on_interrupted(crate::OnInterrupted::Run);
-        let done = call.run(async { crate::call::nesting::current().unwrap().release().await });
+        let done = call.run(async || crate::call::nesting::current().unwrap().release().await);
         assert_eq!(done.await.unwrap().unwrap().replayed, replayed);
     }
 }
@@ -231,19 +231,23 @@ async fn a_forgotten_result_does_not_come_back_after_min_hold() {
         .min_hold(MINUTE)
         .once(MINUTE * 10)
         .on_interrupted(crate::OnInterrupted::Run);
-    call.run(async { Ok::<_, ()>(7) }).await.unwrap().unwrap();
-    assert!(locks.forget_result("boleto:42").await.unwrap());
+    call.run(async || Ok::<_, ()>(7)).await.unwrap().unwrap();
+    assert_eq!(
+        locks.forget_result("boleto:42").await.unwrap(),
+        crate::Forgotten::Deleted
+    );
     tokio::time::sleep(MINUTE * 2).await;
-    assert_eq!(locks.stored_result("boleto:42").await.unwrap(), None);
+    let lookup = locks.result::<u64>("boleto:42").await.unwrap();
+    assert!(matches!(lookup, crate::ResultLookup::Missing));
 }
 
 #[tokio::test(start_paused = true)]
 async fn keys_are_renewed_while_a_nested_call_waits_for_its_turn() {
     let test = TestLocks::new();
     let locks = test.manager();
-    let slow = locks.lock("b").run(tokio::time::sleep(MINUTE * 2));
+    let slow = locks.lock("b").run(|| tokio::time::sleep(MINUTE * 2));
     let both = locks.lock_all(["a", "b"]).watchdog(false).lease(MINUTE);
-    let body = async { tokio::join!(slow, both.run(async {})) };
+    let body = async || tokio::join!(slow, both.run(async || {}));
     let (_, both) = locks.lock("b").run(body).await.unwrap();
     both.unwrap();
 }
@@ -255,9 +259,13 @@ async fn a_task_of_a_local_set_is_not_nested() {
     let (locks, tasks) = (test.manager().clone(), tokio::task::LocalSet::new());
     let other = tasks.spawn_local(async move {
         assert!(crate::call::nesting::current().is_none());
-        locks.lock("k").wait(MINUTE).run(async {}).await
+        locks.lock("k").wait(MINUTE).run(async || {}).await
     });
-    let other = test.manager().lock("k").run(tasks.run_until(other)).await;
+    let other = test
+        .manager()
+        .lock("k")
+        .run(|| tasks.run_until(other))
+        .await;
     assert!(other.unwrap().unwrap().unwrap_err().is_busy());
 }
 
@@ -265,7 +273,7 @@ async fn a_task_of_a_local_set_is_not_nested() {
 async fn a_call_waits_for_the_release_of_the_keys_that_it_still_has() {
     let (test, delay) = (TestLocks::new(), Duration::from_millis(50));
     test.slow_down(delay);
-    let call = test.manager().lock_all(["a", "b"]).run(async {
+    let call = test.manager().lock_all(["a", "b"]).run(async || {
         let lock = crate::call::nesting::current().unwrap();
         lock.of("a").unwrap().release().await.unwrap();
         Instant::now()
@@ -285,14 +293,14 @@ async fn keys_are_renewed_during_many_short_waits() {
         });
     }
     let all = test.manager().lock_all(keys).watchdog(false).lease(MINUTE);
-    all.run(async {}).await.unwrap();
+    all.run(async || {}).await.unwrap();
 }
 
 #[tokio::test(start_paused = true)]
 async fn a_call_inside_once_can_release_its_own_key() {
     for keys in [["a", "b"], ["b", "a"]] {
         let test = TestLocks::new();
-        let inner = test.manager().lock_all(keys).run(async {
+        let inner = test.manager().lock_all(keys).run(async || {
             let lock = crate::call::nesting::current().unwrap();
             lock.release().await.unwrap();
             ["a", "b"].map(|key| lock.of(key).unwrap().is_held())
@@ -302,7 +310,7 @@ async fn a_call_inside_once_can_release_its_own_key() {
             .lock("a")
             .once(MINUTE)
             .on_interrupted(crate::OnInterrupted::Run)
-            .run(inner)
+            .run(|| inner)
             .await;
         assert_eq!(done.unwrap().unwrap().value, [true, false], "{keys:?}");
     }
@@ -312,12 +320,12 @@ async fn a_call_inside_once_can_release_its_own_key() {
 async fn a_call_from_an_ended_nested_function_uses_the_outer_lock() {
     let test = TestLocks::new();
     let lock = |key| test.manager().lock(key);
-    let mut job = Box::pin(lock("b").run(async {
+    let mut job = Box::pin(lock("b").run(async || {
         tokio::time::sleep(MINUTE * 2).await;
-        lock("a").run(async {}).await
+        lock("a").run(async || {}).await
     }));
-    let outer = async {
-        let middle = async { tokio::time::timeout(MINUTE, &mut job).await.is_err() };
+    let outer = async || {
+        let middle = async || tokio::time::timeout(MINUTE, &mut job).await.is_err();
         assert!(lock("a").run(middle).await.unwrap(), "the job still runs");
         job.await
     };
@@ -328,9 +336,9 @@ async fn a_call_from_an_ended_nested_function_uses_the_outer_lock() {
 async fn a_lock_from_an_ended_nested_function_is_not_held() {
     let test = TestLocks::new();
     let lock = || test.manager().lock("a");
-    let inner = lock().run(async { crate::call::nesting::current().unwrap() });
-    let outer = async {
-        let inner = lock().run(inner).await.unwrap().unwrap();
+    let inner = lock().run(async || crate::call::nesting::current().unwrap());
+    let outer = async || {
+        let inner = lock().run(|| inner).await.unwrap().unwrap();
         assert!(!inner.is_held() && inner.remaining().is_zero());
         assert_eq!(inner.lost().await, LossReason::Released);
         let extended = inner.extend(MINUTE).await;

@@ -72,7 +72,7 @@ impl<D: Driver> Database<D> {
     ///
     /// With `on_interrupted = "refuse"`, a success is copied even without this setting, so that a
     /// failover of your database can't make it pay twice. That doesn't apply to a function that has
-    /// declared that it started no effect, to locks in memory, or with `check_durability(false)`.
+    /// declared that it started no effect, to locks in memory, or with `Durability::Off`.
     ///
     /// A call checks the copy first. If the lock backend rejects a large value, the copy has no
     /// value. Retries then return [`NoResult`](crate::LockError::NoResult), although PostgreSQL has

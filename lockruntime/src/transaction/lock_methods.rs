@@ -25,11 +25,11 @@ impl HeldLock {
     ///
     /// - [`LockError::Lost`] or [`LockError::HoldCapReached`] if the lock has ended, or a later
     ///   holder has committed.
-    /// - [`LockError::Backend`] or [`LockError::Permission`] if the transaction couldn't begin, or
+    /// - [`LockError::Backend`] if the transaction couldn't begin, or
     ///   was rolled back.
     /// - [`LockError::CommitUnknown`] if it may have committed, or `function` has ended it.
     /// - [`LockError::SelfDeadlock`] inside another transaction's function, and
-    ///   [`LockError::InvalidKey`] if the lock is shared.
+    ///   [`LockError::Misuse`] if the lock is shared.
     ///
     /// # Panics
     ///

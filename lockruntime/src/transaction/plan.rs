@@ -82,6 +82,7 @@ impl<R> Plan<R> {
         };
         let (mut mark, mut result) = (None, None);
         let mut has_effect = false;
+        let mut has_taken_all_back = false;
         // This comes after the rows are read, so that a committed result wins over the mark of an interrupted attempt.
         let begin = || {
             if once.is_some() {
@@ -96,6 +97,7 @@ impl<R> Plan<R> {
             Self::Once(call, format) => {
                 // This must precede the commit, which itself counts as an effect.
                 has_effect = database.copies_for_mark && !call.has_done_nothing();
+                has_taken_all_back = call.has_taken_all_back();
                 let text = format.success(output).map(|json| call.text(json));
                 result = text.map(|text| call.kept(text, clock::now()));
                 (result.clone()).map_or(Decision::RollBack, |it| Decision::Commit(Some(it)))
@@ -114,6 +116,9 @@ impl<R> Plan<R> {
         };
         match (returned, progress.outcome()) {
             (Ok(Returned::Output(output)), TxOutcome::Committed) => {
+                if has_taken_all_back && let Some(attempt) = &mark {
+                    attempt.warn_of_stored_refusal();
+                }
                 result.into_iter().for_each(succeed);
                 mark.into_iter().for_each(once::Attempt::end);
                 Ok(output)

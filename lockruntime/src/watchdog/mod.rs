@@ -197,7 +197,7 @@ impl Watchdog {
     #[cold]
     pub(crate) fn mark_unreached(&self, mut error: LockError, site: CallSite) -> LockError {
         let shared = &self.0.shared;
-        if let LockError::Backend { source, .. } | LockError::NoQuorum { source, .. } = &mut error
+        if let LockError::Backend { source, .. } = &mut error
             && !shared.is_in_memory()
             && !shared.has_connected.load(Ordering::Relaxed)
             && !shared.settings.observer.has_reached_backend()

@@ -41,14 +41,14 @@
 //! | `lock-busy` | `Busy` |
 //! | `lock-wait-timed-out` | `WaitTimedOut` |
 //! | `lock-shutting-down` | `ShuttingDown` |
-//! | `lock-unavailable` | `Backend`, `NoQuorum` or `NotReplicated` |
+//! | `lock-unavailable` | `Backend`, unless its kind is `Permission` |
 //! | `lock-half-way` | any of the above with `is_inner` |
 //! | `lock-lost` | `Lost` |
 //! | `lock-hold-cap-reached` | `HoldCapReached` |
 //! | `lock-rolled-back` | an error with `is_rolled_back` |
 //! | `lock-not-released` | any other error of the backend after the work: from storing the outcome of `within` or `resolve` |
 //! | `lock-commit-unknown` | `CommitUnknown` |
-//! | `lock-invalid-key` | `InvalidKey`, unless your code has misused the call |
+//! | `lock-invalid-key` | `InvalidKey` |
 //! | `lock-other-request` | `OtherRequest` |
 //! | `lock-interrupted` | `Interrupted` |
 //! | `lock-no-result` | `NoResult` or `AlreadyDone` |

@@ -104,9 +104,7 @@ pub(super) mod tests {
         }
         #[cfg(feature = "transaction")]
         for error in errors() {
-            if let LockError::Backend { key, source, .. }
-            | LockError::Permission { key, source, .. } = error
-            {
+            if let LockError::Backend { key, source, .. } = error {
                 let error = LockError::from_backend(key, Mode::Queue, source.rolled_back());
                 assert!(error.is_rolled_back());
                 forms.push(error);

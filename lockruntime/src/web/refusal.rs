@@ -91,7 +91,7 @@ impl Refusal {
 
     fn of_handler(error: &LockError) -> Self {
         let own = Self::of_own_call(error);
-        if !error.is_inner() {
+        if !error.is_inner() || error.lacks_permission() {
             return own;
         }
         Self {
@@ -156,38 +156,28 @@ impl Refusal {
                 title: "Shutting down",
                 detail: "The service is shutting down, so this step didn't start. Try again.",
             },
-            LockError::Backend { .. } | LockError::Permission { .. } if error.is_rolled_back() => {
-                Self {
-                    status: if error.is_retryable() { 503 } else { 500 },
-                    name: "lock-rolled-back",
-                    step: Step::Started,
-                    title: "Rolled back",
-                    detail: "This step ran, but its database writes were rolled back. Check what \
+            LockError::Backend { .. } if error.is_rolled_back() => Self {
+                status: if error.is_safe_to_retry() { 503 } else { 500 },
+                name: "lock-rolled-back",
+                step: Step::Started,
+                title: "Rolled back",
+                detail: "This step ran, but its database writes were rolled back. Check what \
                         else was done before you try again.",
-                }
-            }
-            LockError::Permission { source, .. } if source.is_after_work() => Self {
-                status: 500,
+            },
+            LockError::Backend { source, .. } if source.is_after_work() => Self {
+                status: if error.lacks_permission() { 500 } else { 503 },
                 ..Self::NOT_RELEASED
             },
-            LockError::Backend { source, .. }
-            | LockError::NoQuorum { source, .. }
-            | LockError::NotReplicated { source, .. }
-                if source.is_after_work() =>
-            {
-                Self::NOT_RELEASED
-            }
             LockError::CommitUnknown { .. } => Self {
-                status: if error.is_retryable() { 503 } else { 500 },
+                status: if error.is_safe_to_retry() { 503 } else { 500 },
                 name: "lock-commit-unknown",
                 step: Step::Started,
                 title: "Outcome unknown",
                 detail: "This step ran, but it is unknown whether its changes were saved. Check \
                          what was done before you try again.",
             },
-            LockError::Backend { .. }
-            | LockError::NoQuorum { .. }
-            | LockError::NotReplicated { .. } => Self {
+            LockError::Backend { .. } if error.lacks_permission() => Self::MISCONFIGURED,
+            LockError::Backend { .. } => Self {
                 status: 503,
                 name: "lock-unavailable",
                 step: Step::Deferred,
@@ -207,7 +197,7 @@ impl Refusal {
                 detail: "An earlier attempt was interrupted, so this step didn't start again. An \
                          operator must check what that attempt did.",
             },
-            LockError::InvalidKey { misused: false, .. } => Self {
+            LockError::InvalidKey { .. } => Self {
                 status: 422,
                 name: "lock-invalid-key",
                 step: Step::Refused,
@@ -251,10 +241,9 @@ impl Refusal {
                 ..Self::MISCONFIGURED
             },
             LockError::InvalidLease { .. }
-            | LockError::InvalidKey { misused: true, .. }
+            | LockError::Misuse { .. }
             | LockError::SharedThread { .. }
             | LockError::NotConfigured { .. }
-            | LockError::Permission { .. }
             | LockError::SelfDeadlock { .. }
             | LockError::PermitsDiffer { .. }
             | LockError::InvalidPermits { .. }
@@ -348,8 +337,8 @@ pub(super) mod tests {
             SelfDeadlock { key: key(), mode, held: alone, requested: alone, in_transaction: false } => 500,
             PermitsDiffer { key: key(), mode, requested: alone, present: Sharing::Read } => 500,
             InvalidPermits { key: key(), mode } => 500,
-            InvalidKey { template: text(), mode, reason: text(), misused: false } => 422,
-            InvalidKey { template: text(), mode, reason: text(), misused: true } => 500,
+            InvalidKey { template: text(), mode, reason: text() } => 422,
+            Misuse { key: key(), mode, reason: text() } => 500,
             AlreadyDone { key: key(), mode, value } => 500,
             OtherRequest { key: key(), mode, interrupted: false } => 422,
             NoResult { key: key(), mode, reason: text(), claimed: false } => 500,
@@ -360,9 +349,9 @@ pub(super) mod tests {
             ShuttingDown { key: key(), mode, inner: true } => 503,
             Backend { key: key(), mode, source: down(), inner } => 503,
             Backend { key: key(), mode, source: down().after_work(), inner } => 503,
-            Permission { key: key(), mode, source: source(Kind::Permission) } => 500,
-            NoQuorum { key: key(), mode, source: source(Kind::NoQuorum), inner } => 503,
-            NotReplicated { key: key(), mode, source: source(Kind::NotReplicated), inner } => 503,
+            Backend { key: key(), mode, source: source(Kind::Permission), inner } => 500,
+            Backend { key: key(), mode, source: source(Kind::NoQuorum), inner } => 503,
+            Backend { key: key(), mode, source: source(Kind::NotReplicated), inner } => 503,
             Unsupported { key: key(), mode, what: "confidential" } => 500,
             Interrupted { key: key(), mode, nested: false } => 409,
             Interrupted { key: key(), mode, nested: true } => 409,
@@ -450,9 +439,9 @@ pub(super) mod tests {
 
     #[test]
     fn a_permanent_error_of_the_backend_asks_for_an_operator_and_is_not_stored() {
-        use BackendErrorKind::{Foreign, Protocol, Tls, Unsupported};
+        use BackendErrorKind::{Foreign, Protocol, Tls, Undeclared, Unsupported};
 
-        for kind in [Foreign, Protocol, Tls, Unsupported] {
+        for kind in [Foreign, Protocol, Tls, Undeclared, Unsupported] {
             let key = LockKey::from_text("boleto:42", 512).unwrap();
             let error = LockError::from_backend(key, Mode::Queue, BackendError::new(kind, ""));
             let refusal = Refusal::of(&error);
@@ -472,21 +461,44 @@ pub(super) mod tests {
     }
 
     #[test]
+    fn an_error_answers_its_caller_as_its_response_answers_the_client() {
+        for error in crate::web::problem::tests::every_form() {
+            let refusal = Refusal::of(&error);
+            if refusal.step == Step::Started {
+                assert!(error.may_have_run(), "{error}");
+            }
+            if error.is_safe_to_retry() {
+                let has_transaction =
+                    matches!(refusal.name, "lock-rolled-back" | "lock-commit-unknown");
+                assert!(refusal.invites_a_retry() || has_transaction, "{error}");
+                assert_eq!(error.may_have_run(), has_transaction, "{error}");
+            }
+        }
+    }
+
+    #[test]
+    fn a_missing_permission_is_a_misconfiguration_even_in_a_nested_call() {
+        let key = LockKey::from_text("boleto:42", 512).unwrap();
+        let source = BackendError::new(BackendErrorKind::Permission, "");
+        let mut error = LockError::from_backend(key, Mode::Queue, source);
+        error.set_inner();
+        let refusal = Refusal::of(&error);
+        assert_eq!((refusal.status, refusal.name), (500, "lock-misconfigured"));
+    }
+
+    #[test]
     fn an_error_after_work_keeps_its_status_and_never_denies_the_work() {
         let mut changed = 0;
         for (error, status) in every_error() {
-            let was_retryable = error.is_retryable();
             let before = Refusal::of(&error).name;
             let is_of_backend = std::error::Error::source(&error).is_some()
                 && !matches!(error, LockError::CommitUnknown { .. });
             let error = error.after_work();
             let refusal = Refusal::of(&error);
-            assert_eq!(
-                (refusal.status, error.is_retryable()),
-                (status, was_retryable)
-            );
+            assert_eq!(refusal.status, status);
             if is_of_backend {
                 assert_eq!(refusal.name, "lock-not-released", "{error}");
+                assert!(error.may_have_run() && !error.is_safe_to_retry());
                 assert!(refusal.detail.contains("ran") && !refusal.invites_a_retry());
                 changed += 1;
             } else {

@@ -173,9 +173,7 @@ impl WithinCall {
     pub(super) fn report(&self, error: LockError) -> LockError {
         let has_failed = matches!(
             error,
-            LockError::Backend { .. }
-                | LockError::Permission { .. }
-                | LockError::CommitUnknown { .. }
+            LockError::Backend { .. } | LockError::CommitUnknown { .. }
         );
         for lock in self.subjects().take(1) {
             self.emit(&match has_failed {

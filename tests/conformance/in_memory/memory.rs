@@ -67,7 +67,12 @@ async fn a_function_is_not_polled_after_its_deadline() {
         polls.set(polls.get() + 1);
         Poll::<()>::Pending
     });
-    let mut call = pin!(test.manager().lock("boleto:42").lease(lease).run(function));
+    let mut call = pin!(
+        test.manager()
+            .lock("boleto:42")
+            .lease(lease)
+            .run(|| function)
+    );
     while polls.get() == 0 {
         assert!(poll!(&mut call).is_pending());
         tokio::time::sleep(Duration::from_millis(1)).await;
@@ -92,7 +97,7 @@ async fn a_function_does_not_start_after_a_pause_in_its_first_poll() {
     let test = TestLocks::with(move |builder| builder.on_event(pause)).unwrap();
     let has_started = Cell::new(false);
     let request = test.manager().lock("boleto:42").lease(lease);
-    let ended = request.run(async { has_started.set(true) }).await;
+    let ended = request.run(async || has_started.set(true)).await;
     assert!(!has_started.get());
     assert!(ended.unwrap_err().is_lost());
 }

@@ -7,9 +7,9 @@ use lockconformance::{Storage, Time};
 use lockruntime::BackendError;
 use lockruntime::backend::memory::MemoryBackend;
 use lockruntime::backend::{
-    AcquireReply, AcquireRequest, Acquired, Backend, BoxFuture, Capabilities, HeartbeatReply,
-    HeartbeatRequest, Notifier, ReleaseRequest, Released, RenewRequest, Renewed, Replies, Snapshot,
-    WithdrawRequest, Withdrawn,
+    AcquireReply, AcquireRequest, Acquired, Backend, BoxFuture, Capabilities, Entry,
+    HeartbeatReply, HeartbeatRequest, Notifier, ReleaseRequest, Released, RenewRequest, Renewed,
+    Replaced, Replacement, Replies, Snapshot, WithdrawRequest, Withdrawn,
 };
 
 /// Its replies to acquire requests promise a quarter of the lease.
@@ -54,6 +54,18 @@ impl Backend for ShortGrants {
 
     fn withdraw(&self, request: WithdrawRequest) -> BoxFuture<Result<Withdrawn, BackendError>> {
         self.0.withdraw(request)
+    }
+
+    fn read_result(&self, record: &str) -> BoxFuture<Result<Option<Entry>, BackendError>> {
+        self.0.read_result(record)
+    }
+
+    fn replace_result(
+        &self,
+        record: &str,
+        replacement: Replacement,
+    ) -> BoxFuture<Result<Replaced, BackendError>> {
+        self.0.replace_result(record, replacement)
     }
 
     fn snapshot(&self, record: &str) -> BoxFuture<Result<Snapshot, BackendError>> {

@@ -3,9 +3,9 @@
 use std::sync::{Arc, Mutex};
 
 use lockruntime::backend::{
-    AcquireReply, AcquireRequest, Backend, BoxFuture, Capabilities, HeartbeatReply,
-    HeartbeatRequest, Notifier, ReleaseRequest, Released, RenewRequest, Renewed, Replies, Snapshot,
-    WithdrawRequest, Withdrawn,
+    AcquireReply, AcquireRequest, Backend, BoxFuture, Capabilities, Entry, HeartbeatReply,
+    HeartbeatRequest, Notifier, ReleaseRequest, Released, RenewRequest, Renewed, Replaced,
+    Replacement, Replies, Snapshot, WithdrawRequest, Withdrawn,
 };
 use lockruntime::{BackendError, BackendErrorKind};
 
@@ -77,6 +77,18 @@ impl Backend for Obstructed {
 
     fn withdraw(&self, request: WithdrawRequest) -> BoxFuture<Result<Withdrawn, BackendError>> {
         self.inner.withdraw(request)
+    }
+
+    fn read_result(&self, record: &str) -> BoxFuture<Result<Option<Entry>, BackendError>> {
+        self.inner.read_result(record)
+    }
+
+    fn replace_result(
+        &self,
+        record: &str,
+        replacement: Replacement,
+    ) -> BoxFuture<Result<Replaced, BackendError>> {
+        self.inner.replace_result(record, replacement)
     }
 
     fn snapshot(&self, record: &str) -> BoxFuture<Result<Snapshot, BackendError>> {

@@ -7,7 +7,8 @@ use std::time::Duration;
 
 use lockruntime::backend::{Capabilities, Held, ProcessId, Snapshot};
 use lockruntime::testing::TestLocks;
-use lockruntime::{Event, LockError, LockManager, LockManagerBuilder};
+use lockruntime::{Event, LockError, LockManager, LockManagerBuilder, ResultLookup};
+use serde::de::IgnoredAny;
 use tokio::runtime::Builder;
 use tokio::task::LocalSet;
 use tokio::time::Instant;
@@ -120,7 +121,7 @@ fn new_builder(storage: &dyn Storage) -> LockManagerBuilder {
 
 fn configure(builder: LockManagerBuilder, environment: &str) -> LockManagerBuilder {
     (builder.app(APP).environment(environment))
-        .check_durability(false)
+        .durability(lockruntime::Durability::Off)
         .lease(LONG)
         .heartbeat(HEARTBEAT)
         .presence_timeout(LONG)
@@ -183,7 +184,10 @@ impl Scene {
     /// A manager that has no `wait`, as by default. It is connected.
     pub(crate) async fn manager_without_wait(&self, builder: LockManagerBuilder) -> LockManager {
         let manager = build(self.time, self.configure(builder));
-        let first = manager.lock(&self.key).wait(WAIT).run(async {});
+        let first = manager
+            .lock(lockruntime::raw(&self.key))
+            .wait(WAIT)
+            .run(async || {});
         timing::soon("it connects", first).await.unwrap();
         manager
     }
@@ -238,25 +242,38 @@ impl Scene {
         loop {
             match ask(&self.observer).await {
                 Ok(reply) => return reply,
-                Err(error) => assert!(error.is_retryable() && start.elapsed() < TIMEOUT, "{error}"),
+                Err(error) => assert!(
+                    error.is_safe_to_retry() && start.elapsed() < TIMEOUT,
+                    "{error}"
+                ),
             }
             timing::pass(TICK).await;
         }
     }
 
     pub(crate) async fn snapshot(&self, key: &str) -> Snapshot {
-        self.ask(async |locks| locks.snapshot(key).await).await
+        self.ask(async |locks| locks.snapshot(lockruntime::raw(key)).await)
+            .await
     }
 
     /// The time until the key's result expires.
     pub(crate) async fn result(&self) -> Option<Duration> {
-        self.ask(async |locks| locks.stored_result(&self.key).await)
-            .await
+        let ResultLookup::Found(found) = self.look_up().await else {
+            return None;
+        };
+        Some(found.remaining)
     }
 
-    /// The time until the key's last mark expires.
+    /// The time until the key's last mark expires, unless it has a result.
     pub(crate) async fn mark(&self) -> Option<Duration> {
-        self.ask(async |locks| locks.interrupted(&self.key).await)
+        let ResultLookup::Interrupted { remaining, .. } = self.look_up().await else {
+            return None;
+        };
+        Some(remaining)
+    }
+
+    async fn look_up(&self) -> ResultLookup<IgnoredAny> {
+        self.ask(async |locks| locks.result(lockruntime::raw(&self.key)).await)
             .await
     }
 
@@ -307,7 +324,11 @@ impl Scene {
     pub(crate) async fn assert_free(&self, manager: &LockManager) {
         let start = Instant::now();
         loop {
-            match manager.lock(&self.key).try_acquire().await {
+            match manager
+                .lock(lockruntime::raw(&self.key))
+                .try_acquire()
+                .await
+            {
                 Ok(guard) => {
                     self.assert_by(start.elapsed(), Duration::ZERO);
                     return guard.release().await.unwrap();

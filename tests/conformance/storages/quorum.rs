@@ -102,7 +102,7 @@ async fn what_would_share_is_unsupported() {
     let once = request()
         .once(timing::lease())
         .on_interrupted(lockruntime::OnInterrupted::Run);
-    let error = once.run(async { Ok::<u8, u8>(1) }).await.unwrap_err();
+    let error = once.run(async || Ok::<u8, u8>(1)).await.unwrap_err();
     assert!(
         error.to_string().contains("doesn't support `once`"),
         "{error}"

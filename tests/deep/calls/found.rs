@@ -7,6 +7,7 @@ use std::time::Duration;
 use futures_util::future::try_join_all;
 use lockruntime::testing::TestLocks;
 use lockruntime::{LockError, LockManager, distributed_lock};
+use tests::lookups::Lookups;
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep, timeout};
 use tracing::Level;
@@ -178,13 +179,15 @@ async fn an_unrenewed_call_only_waits_for_its_release_if_max_hold_has_ended_it()
     for (max_hold, seconds) in [(None, 4), (Some(9), 4), (Some(5), 4), (Some(2), 3)] {
         for keys in [&["a"][..], &["a", "b"]] {
             let process = TestLocks::new();
-            let request = process.manager().lock_all(keys.iter().copied());
+            let request = process
+                .manager()
+                .lock_all(keys.iter().map(lockruntime::raw));
             let mut request = request.lease(5 * SECOND).watchdog(false);
             if let Some(seconds) = max_hold {
                 request = request.max_hold(seconds * SECOND);
             }
             let start = Instant::now();
-            let function = async {
+            let function = async || {
                 process.cut();
                 pending::<()>().await;
             };
@@ -204,10 +207,10 @@ fn a_limit_that_passes_before_the_first_poll_leaves_no_warning_and_no_mark() {
         let outcome = request
             .once(60 * SECOND)
             .on_interrupted(lockruntime::OnInterrupted::Run)
-            .run(succeed_after(0))
+            .run(|| succeed_after(0))
             .await;
         assert!(matches!(outcome, Err(LockError::HoldCapReached { .. })));
-        assert!(locks.interrupted("order").await.unwrap().is_none());
+        assert!(locks.mark_ttl("order").await.unwrap().is_none());
     });
     let has_warning = history.lines.iter().any(|line| line.level == Level::WARN);
     assert!(!has_warning, "{history}");
@@ -232,21 +235,14 @@ async fn a_result_that_misses_the_end_of_its_lease_refuses_a_waiter_and_is_still
         process.slow_down(50 * MILLI);
         retry().await
     };
-    let (first, second) = tokio::join!(request.run(succeed_after(980)), waiter);
+    let (first, second) = tokio::join!(request.run(|| succeed_after(980)), waiter);
     first.unwrap().unwrap();
     let error = second.unwrap_err();
     assert!(
         matches!(error.downcast_ref(), Some(LockError::Interrupted { .. })),
         "{error}"
     );
-    assert!(
-        other
-            .manager()
-            .stored_result("order")
-            .await
-            .unwrap()
-            .is_some()
-    );
+    assert!(other.manager().result_ttl("order").await.unwrap().is_some());
 }
 
 #[tokio::test(start_paused = true)]
@@ -275,7 +271,7 @@ async fn a_result_keeps_its_lock_if_an_outage_ends_just_before_the_lease() {
         .watchdog(false)
         .once(60 * SECOND)
         .on_interrupted(lockruntime::OnInterrupted::Run)
-        .run(async {
+        .run(async || {
             sleep(2_900 * MILLI).await;
             process.cut();
             Done::Ok(())

@@ -17,27 +17,27 @@ const CALLERS: usize = 48;
 /// Uses one key. Of every twenty keys, two are contended, one has its call cancelled, and one loses its lock.
 async fn use_once(locks: &LockManager, raw: &Raw, number: usize) {
     let key = format!("boleto:key-{number}");
-    let lock = || locks.lock(&key);
+    let lock = || locks.lock(lockruntime::raw(&key));
     match number % 20 {
         0 | 1 => {
             let guard = lock().acquire().await.unwrap();
-            let (next, released) = tokio::join!(lock().run(async {}), guard.release());
+            let (next, released) = tokio::join!(lock().run(async || {}), guard.release());
             next.unwrap();
             released.unwrap();
         }
         2 => {
-            let call = lock().run(pending::<()>());
+            let call = lock().run(pending::<()>);
             let limit = Duration::from_micros(u64::try_from(number % 5_000).unwrap());
             tokio::time::timeout(limit, call).await.unwrap_err();
         }
         3 => {
-            let lost = lock().lease(timing::short_lease()).run(async {
+            let lost = lock().lease(timing::short_lease()).run(async || {
                 raw.run::<()>(&["DEL", &wire::record(&key)]);
                 pending::<()>().await;
             });
             assert!(lost.await.unwrap_err().is_lost());
         }
-        _ => lock().run(async {}).await.unwrap(),
+        _ => lock().run(async || {}).await.unwrap(),
     }
 }
 

@@ -19,24 +19,24 @@ async fn call(locks: &LockManager) {
         let key = format!("boleto:soak-{}", rng.random_range(0..KEYS));
         (key, rng.random_range(0..1_000), rng.random_range(0..2_000))
     };
-    let lock = locks.lock(&key);
+    let lock = locks.lock(lockruntime::raw(&key));
     let body = timing::pass(Duration::from_micros(micros));
     match kind {
         0..200 => drop(lock.try_acquire().await),
-        200..350 => drop(lock.wait(timing::millis(4)).run(body).await),
+        200..350 => drop(lock.wait(timing::millis(4)).run(|| body).await),
         350..500 => {
             let limit = Duration::from_micros(micros * 4);
-            drop(tokio::time::timeout(limit, lock.run(body)).await);
+            drop(tokio::time::timeout(limit, lock.run(|| body)).await);
         }
         500 => {
             let lease = timing::lease();
             lock.lease(lease)
-                .run(timing::pass(lease * 3 / 2))
+                .run(|| timing::pass(lease * 3 / 2))
                 .await
                 .unwrap();
         }
         501..550 => drop(lock.acquire().await.unwrap()),
-        _ => lock.run(body).await.unwrap(),
+        _ => lock.run(|| body).await.unwrap(),
     }
 }
 

@@ -87,7 +87,12 @@ async fn assert_one_charge_each(urls: [&str; 2]) {
     for &(case @ (variant, (first, ending, retry)), id) in &cases {
         let key = format!("boleto:{id}");
         for locks in &managers {
-            let is_free = async || locks.snapshot(&key).await.is_ok_and(|it| it.held.is_none());
+            let is_free = async || {
+                locks
+                    .snapshot(lockruntime::raw(&key))
+                    .await
+                    .is_ok_and(|it| it.held.is_none())
+            };
             timing::until_async("the lease expires", is_free).await;
         }
         let is_unknown = matches!(ending, Ending::Timeout | Ending::Crash);

@@ -86,9 +86,9 @@ async fn update_with_two_attributes(id: u64, work: &Work) -> Result<(), Failure>
 #[tokio::test(start_paused = true)]
 async fn an_attribute_for_each_key_excludes_old_and_new_holders() {
     let call = async |version, work: &Work| match version {
-        Old => current_locks().lock("boleto:42").run(work.run()).await?,
+        Old => current_locks().lock("boleto:42").run(|| work.run()).await?,
         Middle => update_with_two_attributes(42, work).await,
-        New => current_locks().lock("slip:42").run(work.run()).await?,
+        New => current_locks().lock("slip:42").run(|| work.run()).await?,
     };
     for case in list_cases() {
         assert_eq!(count_holders(case, call).await, 1, "{case:?}");
@@ -105,9 +105,9 @@ async fn scan(work: &Work) -> Result<(), Failure> {
 
 async fn scan_with_one_key(key: &str, permits: u32, work: &Work) -> Result<(), Failure> {
     current_locks()
-        .lock(key)
+        .lock(lockruntime::raw(key))
         .permits(permits)
-        .run(work.run())
+        .run(|| work.run())
         .await?
 }
 
@@ -163,9 +163,9 @@ async fn an_attribute_for_each_manager_excludes_the_holders_on_both_backends() {
     for case in list_cases() {
         let new = TestLocks::new();
         let call = async |version, work: &Work| match version {
-            Old => current_locks().lock("boleto:42").run(work.run()).await?,
+            Old => current_locks().lock("boleto:42").run(|| work.run()).await?,
             Middle => update_on_both(new.manager(), 42, work).await,
-            New => new.manager().lock("boleto:42").run(work.run()).await?,
+            New => new.manager().lock("boleto:42").run(|| work.run()).await?,
         };
         assert_eq!(count_holders(case, call).await, 1, "{case:?}");
     }

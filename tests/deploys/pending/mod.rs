@@ -330,7 +330,11 @@ async fn neither_finished_rows_nor_failing_lookups_starve_an_open_row() {
 async fn a_payment_that_gets_no_lock_is_accepted_and_the_job_sends_it() {
     let site = Site::start().await;
     let id = create_unsent(&site, "a").await;
-    let guard = site.locks.lock(&format!("payment:{id}")).acquire().await;
+    let guard = site
+        .locks
+        .lock(lockruntime::raw(format!("payment:{id}")))
+        .acquire()
+        .await;
     assert_eq!(site.pay(1, "a", BOLETO).await.unwrap(), id);
     assert_eq!(site.read(&id).await, (New, 900));
     guard.unwrap().release().await.unwrap();
@@ -381,7 +385,7 @@ async fn a_duplicate_that_queued_while_its_row_was_new_does_not_ask_the_bank() {
     let duplicate = tokio::spawn(site.send(1, "a", BOLETO).await.response());
     // On a busy machine, the duplicate's `wait` can end before this sees it in the queue.
     timing::until_async("the duplicate queues", async || {
-        let lock = site.locks.snapshot(&key).await.unwrap();
+        let lock = site.locks.snapshot(lockruntime::raw(&key)).await.unwrap();
         !lock.waiting.is_empty() || duplicate.is_finished()
     })
     .await;

@@ -61,7 +61,7 @@ fn workers(url: &str) -> bool {
     let worker = || {
         let locks =
             LockManager::from_url(&tests::server::named(url)).expect("the URL is the kit's");
-        let work = async {
+        let work = async || {
             let held_lock = lockruntime::current().expect("it runs under the lock");
             println!(
                 "in {} {}",
@@ -123,7 +123,7 @@ fn inherited(url: &str) -> bool {
                 text.contains("build a manager in each process, after the fork"),
                 "{what}: {text}"
             );
-            assert!(!error.is_retryable(), "{what}");
+            assert!(!error.is_safe_to_retry(), "{what}");
         };
         let request = || locks.lock("boleto:7").wait(timing::timeout());
         check_error(
@@ -132,7 +132,7 @@ fn inherited(url: &str) -> bool {
         );
         check_error(
             "run",
-            at_once("run", request().run(async {})).expect_err("inherited"),
+            at_once("run", request().run(async || {})).expect_err("inherited"),
         );
         check_error("call", at_once("call", pay("7")).expect_err("inherited"));
         let reject = locks.lock("boleto:7");
@@ -193,7 +193,7 @@ fn inside(url: &str) -> bool {
     // without I/O: both processes would share the runtime's epoll instance, and the child could take the event that wakes the parent
     let runtime = Builder::new_current_thread().build();
     let runtime = runtime.expect("a runtime can be built");
-    let ran = runtime.block_on(lock.run(async {
+    let ran = runtime.block_on(lock.run(async || {
         #[expect(unsafe_code, reason = "there is no other way to fork")]
         let forked = unsafe { libc::fork() };
         child = forked;

@@ -29,11 +29,11 @@ async fn obey(command: &str, manager: &mut Option<LockManager>) -> Result<(), Bo
             };
             setrlimit(resource, limit)?;
         }
-        "lock" => locks?.lock("guest").run(async {}).await?,
+        "lock" => locks?.lock("guest").run(async || {}).await?,
         "try" => locks?.lock("guest").try_acquire().await?.release().await?,
         "wait" => {
             let request = locks?.lock("guest").wait(timing::timeout());
-            request.run(async {}).await?;
+            request.run(async || {}).await?;
         }
         "health" => drop(locks?.health().await?),
         _ => return Err("there is no such command".into()),

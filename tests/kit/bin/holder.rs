@@ -151,7 +151,11 @@ impl Shared {
             Api::Queue => in_turn(&call.id, work).await,
             Api::Reject => or_not_at_all(&call.id, work).await,
             Api::Guard => {
-                let guard = self.manager.lock(&key(&call.id)).acquire().await?;
+                let guard = self
+                    .manager
+                    .lock(lockruntime::raw(key(&call.id)))
+                    .acquire()
+                    .await?;
                 work.under(
                     &guard.owner_token().to_string(),
                     guard.fencing_token().get(),
@@ -161,8 +165,8 @@ impl Shared {
             }
             Api::AtLeast(least) => {
                 let key = key(&call.id);
-                let request = self.manager.lock(&key).min_hold(least);
-                request.run(work.under_current()).await
+                let request = self.manager.lock(lockruntime::raw(&key)).min_hold(least);
+                request.run(|| work.under_current()).await
             }
             Api::Permits(permits) => by_permit(&call.id, permits, work).await,
             Api::Read => as_reader(&call.id, work).await,

@@ -63,41 +63,36 @@ async fn skip_in_outage(scheme: &str, count: usize) {
 async fn play(scene: &str, locks: &LockManager) {
     match scene {
         "lock" => {
-            let once = locks
-                .lock("private:<id>")
-                .once(HOUR)
-                .on_interrupted(lockruntime::OnInterrupted::Run);
-            once.run(async { Ok::<_, ()>(()) }).await.unwrap().unwrap();
+            let once = locks.lock("boleto:<id>").once(HOUR);
+            let once = once.on_interrupted(lockruntime::OnInterrupted::Run);
+            once.run(async || Ok::<_, ()>(())).await.unwrap_err();
         }
-        "lock_all" => locks
-            .lock_all(["a", "private:{id}"])
-            .run(async {})
-            .await
-            .unwrap(),
-        "forget" => assert!(!locks.forget_result("private:<id>").await.unwrap()),
+        "lock_all" => drop(
+            locks
+                .lock_all(["a", "boleto:{id}"])
+                .acquire()
+                .await
+                .unwrap_err(),
+        ),
+        "forget" => drop(locks.forget_result("boleto:<id>").await.unwrap_err()),
         "data" => {
             for id in ["<id>", "{id}", "a:<id>"] {
                 pay(id).await.unwrap();
                 locks
-                    .lock(&key!("private:<id>"))
-                    .run(async {})
+                    .lock(key!("private:<id>"))
+                    .run(async || {})
                     .await
                     .unwrap();
             }
             locks
                 .lock("mail:<a.b@example.com>")
-                .run(async {})
+                .run(async || {})
                 .await
                 .unwrap();
-            locks.snapshot("listed:<id>").await.unwrap();
-        }
-        "data-then-lock" => {
             locks
-                .lock(&key!("mail:<id>", id = "<id>"))
-                .run(async {})
+                .snapshot(lockruntime::raw("listed:<id>"))
                 .await
                 .unwrap();
-            locks.lock("private:<id>").run(async {}).await.unwrap();
         }
         "unit" => unit().await,
         "option" => assert_eq!(option().await, None),
@@ -112,7 +107,7 @@ async fn play(scene: &str, locks: &LockManager) {
             assert!(!or_else().await);
             locks
                 .lock("report")
-                .run_or_skip(async {})
+                .run_or_skip(async || {})
                 .await
                 .unwrap_err();
         }

@@ -6,8 +6,9 @@ use std::time::Duration;
 
 use lockruntime::backend::{
     AcquireReply, AcquireRequest, Backend, BackendError, BackendErrorKind, BoxFuture, Capabilities,
-    HeartbeatReply, HeartbeatRequest, InterruptedList, Listing, Notifier, ReleaseRequest, Released,
-    RenewRequest, Renewed, Replies, Snapshot, WithdrawRequest, Withdrawn,
+    Entry, HeartbeatReply, HeartbeatRequest, InterruptedList, Listing, Notifier, ReleaseRequest,
+    Released, RenewRequest, Renewed, Replaced, Replacement, Replies, Snapshot, WithdrawRequest,
+    Withdrawn,
 };
 use tokio::sync::watch;
 
@@ -169,6 +170,18 @@ impl<B: Backend + Clone> Backend for FaultyBackend<B> {
             reach.await?;
             inner.list_interrupted(listing).await
         })
+    }
+
+    fn read_result(&self, record: &str) -> BoxFuture<Result<Option<Entry>, BackendError>> {
+        self.inner.read_result(record)
+    }
+
+    fn replace_result(
+        &self,
+        record: &str,
+        replacement: Replacement,
+    ) -> BoxFuture<Result<Replaced, BackendError>> {
+        self.inner.replace_result(record, replacement)
     }
 
     fn snapshot(&self, record: &str) -> BoxFuture<Result<Snapshot, BackendError>> {

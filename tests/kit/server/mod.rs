@@ -484,7 +484,7 @@ pub fn named_builder(url: &str) -> LockManagerBuilder {
 pub fn manager_builder(url: &str) -> LockManagerBuilder {
     logs::listen();
     named_builder(url)
-        .check_durability(false)
+        .durability(lockruntime::Durability::Off)
         .lease(timing::lease())
         .heartbeat(timing::heartbeat())
         .presence_timeout(timing::presence())

@@ -93,7 +93,7 @@ impl Passwords {
         let mut held = Vec::new();
         for (number, locks) in managers.iter().enumerate() {
             let key = format!("boleto:rotated-{number}");
-            let lock = locks.lock(&key).lease(lease);
+            let lock = locks.lock(lockruntime::raw(&key)).lease(lease);
             held.push(
                 lock.wait(timing::timeout())
                     .acquire()
@@ -109,7 +109,7 @@ impl Passwords {
                     .await
                     .expect("it is still held");
                 let other = locks.lock("boleto:rotated").wait(timing::timeout());
-                other.run(async {}).await.expect("new calls work");
+                other.run(async || {}).await.expect("new calls work");
             }
         }
         for held in held {

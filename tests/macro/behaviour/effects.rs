@@ -214,14 +214,17 @@ fn escaped_and_shortened_keys_are_resolved_by_their_entry_and_by_hand() {
         alone(|locks| async move {
             refusing(id, time_out()).await.unwrap_err();
             let entry = locks.list_interrupted("*").await.unwrap().keys.remove(0);
-            let resolved = locks.resolve(entry, done()).await.unwrap();
+            let resolved = locks.resolve(entry, || done()).await.unwrap();
             assert_eq!(resolved.unwrap(), Resolved::Done, "{id}");
             refusing(id, time_out()).await.unwrap();
 
             let key = key!("<id>");
-            assert!(locks.forget_result(&key).await.unwrap());
+            assert_eq!(
+                locks.forget_result(&key).await.unwrap(),
+                lockruntime::Forgotten::Deleted
+            );
             refusing(id, time_out()).await.unwrap_err();
-            let resolved = locks.resolve(&key, done()).await.unwrap();
+            let resolved = locks.resolve(&key, || done()).await.unwrap();
             assert_eq!(resolved.unwrap(), Resolved::Done, "{id}");
         });
     }
@@ -231,8 +234,8 @@ fn escaped_and_shortened_keys_are_resolved_by_their_entry_and_by_hand() {
 fn a_retry_that_may_run_is_told_of_an_error_after_an_effect() {
     alone(|locks| async move {
         let once = locks.lock("a").once(DAY).on_interrupted(OnInterrupted::Run);
-        once.clone().run(time_out()).await.unwrap().unwrap_err();
-        let asks = async { Ok::<_, ()>(lockruntime::current().unwrap().was_interrupted()) };
+        once.clone().run(|| time_out()).await.unwrap().unwrap_err();
+        let asks = async || Ok::<_, ()>(lockruntime::current().unwrap().was_interrupted());
         assert!(once.run(asks).await.unwrap().unwrap().value);
     });
 }
@@ -297,7 +300,7 @@ fn an_effect_in_the_question_of_resolve_warns_that_it_protects_nothing() {
     logs::listen();
     let line = alone(|locks| async move {
         refusing("a", time_out()).await.unwrap_err();
-        let sends = async { Err::<Resolution<()>, _>((start_effect(), line!())) };
+        let sends = async || Err::<Resolution<()>, _>((start_effect(), line!()));
         locks.resolve("a", sends).await.unwrap().unwrap_err().1
     });
     let site = format!("{}:{line}:", file!());

@@ -48,15 +48,22 @@ async fn excludes(locks: &LockManager, key: &str, gate: Gate, call: impl Future<
     let rival = async {
         gate.inside.notified().await;
         assert!(is_busy(locks, key).await);
-        let snapshot = locks.snapshot(key).await.unwrap();
+        let snapshot = locks.snapshot(lockruntime::raw(key)).await.unwrap();
         assert!(snapshot.held.is_some());
         gate.leave.notify_one();
-        let guard = locks.lock(key).acquire().await.unwrap();
+        let guard = locks.lock(lockruntime::raw(key)).acquire().await.unwrap();
         guard.release().await.unwrap();
     };
     let (value, ()) = tokio::join!(call, rival);
     assert_eq!(value.unwrap(), 1);
-    assert!(locks.snapshot(key).await.unwrap().held.is_none());
+    assert!(
+        locks
+            .snapshot(lockruntime::raw(key))
+            .await
+            .unwrap()
+            .held
+            .is_none()
+    );
 }
 
 #[test]

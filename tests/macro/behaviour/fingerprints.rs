@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use lockruntime::{LockError, LockManager, OnInterrupted, OnceRequest, distributed_lock};
 use serde::{Serialize, Serializer};
+use tests::lookups::Lookups;
 
 type Paid = Result<String, LockError>;
 
@@ -30,7 +31,7 @@ fn request(locks: &LockManager) -> OnceRequest<'_> {
 }
 
 async fn send(request: OnceRequest<'_>) -> Paid {
-    let paid = async { Ok::<_, LockError>("builder".to_owned()) };
+    let paid = async || Ok::<_, LockError>("builder".to_owned());
     Ok(request.run(paid).await??.value)
 }
 
@@ -103,7 +104,7 @@ async fn the_builder_and_a_template_have_the_same_extras() {
 async fn a_mark_refuses_another_extra() {
     let locks = LockManager::memory();
     let text = lockruntime::fingerprint(&1_000).unwrap();
-    let times_out = request(&locks).fingerprint(&text).run(async {
+    let times_out = request(&locks).fingerprint(&text).run(async || {
         lockruntime::start_effect();
         Err::<String, _>("timed out")
     });
@@ -145,7 +146,7 @@ async fn a_call_with_unusable_extras_does_not_run() {
         assert!(matches!(error, LockError::InvalidKey { .. }), "{error}");
         assert!(error.to_string().contains(cause), "{error}");
     }
-    assert_eq!(locks.stored_result("invoice").await.unwrap(), None);
+    assert_eq!(locks.result_ttl("invoice").await.unwrap(), None);
 }
 
 #[tokio::test]

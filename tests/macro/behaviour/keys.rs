@@ -87,7 +87,7 @@ async fn a_fingerprint_is_any_value_with_serialize() {
         .fingerprint(&text);
     assert_eq!(
         by_hand
-            .run(async { Ok::<usize, ()>(0) })
+            .run(async || Ok::<usize, ()>(0))
             .await
             .unwrap()
             .unwrap()
@@ -108,15 +108,23 @@ async fn annotated(a: &str, b: &str) -> Result<String, LockError> {
 
 async fn names_the_same_lock(locks: &LockManager, a: &str, b: &str) {
     let text = key!("k%{{:<a>:<second>", second = b);
-    let guard = locks.lock_all([&*text, "other"]).acquire().await.unwrap();
+    let guard = locks
+        .lock_all([&text, &key!("other")])
+        .acquire()
+        .await
+        .unwrap();
     assert!(locks.scope(annotated(a, b)).await.unwrap_err().is_busy());
     assert!(locks.snapshot(&text).await.unwrap().held.is_some());
     assert!(guard.held_lock().of(&text).is_some());
     let held = guard.key().to_string();
     _ = locks.evict(&text, guard.owner_token()).await.unwrap();
     assert_eq!(locks.scope(annotated(a, b)).await.unwrap(), held);
-    assert!(locks.stored_result(&text).await.unwrap().is_some());
-    assert!(locks.forget_result(&text).await.unwrap());
+    let stored = locks.result::<String>(&text).await.unwrap();
+    assert!(matches!(stored, lockruntime::ResultLookup::Found(_)));
+    assert_eq!(
+        locks.forget_result(&text).await.unwrap(),
+        lockruntime::Forgotten::Deleted
+    );
 }
 
 proptest! {
@@ -130,16 +138,12 @@ proptest! {
 #[tokio::test]
 async fn the_macro_refuses_an_empty_value_as_the_attribute_does() {
     let (locks, id) = (LockManager::memory(), "");
-    let error = locks
-        .lock(&key!("boleto:<id>"))
-        .acquire()
-        .await
-        .unwrap_err();
+    let error = locks.lock(key!("boleto:<id>")).acquire().await.unwrap_err();
     assert!(
         error.to_string().contains("the value of <id> is empty"),
         "{error}"
     );
-    assert_eq!(key!("boleto:<id>", id = 42), "boleto:42");
+    assert_eq!(key!("boleto:<id>", id = 42), lockruntime::raw("boleto:42"));
 }
 
 #[distributed_lock(key = "order:<id>", with(small = tenant.to_lowercase(), id = format!("{small}-{number:03}")))]

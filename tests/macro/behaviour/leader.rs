@@ -67,7 +67,7 @@ async fn only_a_function_that_should_end_counts_as_stuck() {
             lead_forever(),
             lead_until_an_error(),
             hang(),
-            manager.lock("by hand").endless().run(pending::<()>())
+            manager.lock("by hand").endless().run(pending::<()>)
         )
     };
     assert_eq!(list_stuck(calls).await, ["stuck", "stuck"]);

@@ -6,7 +6,7 @@ use lockruntime::{LockError, LockManager, distributed_lock};
 async fn a_call_locks_ten_thousand_keys_and_no_more() {
     let locks = LockManager::memory();
     let keys: Vec<_> = (0..10_000).map(|number| format!("item:{number}")).collect();
-    let all = || locks.lock_all(keys.iter().map(String::as_str));
+    let all = || locks.lock_all(keys.iter().map(lockruntime::raw));
     let tokens = || async {
         lockruntime::current()
             .unwrap()
@@ -15,13 +15,17 @@ async fn a_call_locks_ten_thousand_keys_and_no_more() {
             .collect::<Vec<_>>()
     };
     let (outer, nested) = all()
-        .run(async { (tokens().await, all().run(tokens()).await) })
+        .run(async || (tokens().await, all().run(|| tokens()).await))
         .await
         .unwrap();
     assert_eq!((outer.len(), &nested.unwrap()), (10_000, &outer));
 
-    let one_more = keys.iter().map(String::as_str).chain(["item:last"]);
-    let too_many = locks.lock_all(one_more).run(async {}).await;
+    let one_more = keys
+        .iter()
+        .map(String::as_str)
+        .chain(["item:last"])
+        .map(lockruntime::raw);
+    let too_many = locks.lock_all(one_more).run(async || {}).await;
     assert!(
         matches!(too_many, Err(LockError::InvalidKey { .. })),
         "10,001 keys: {too_many:?}"

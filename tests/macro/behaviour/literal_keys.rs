@@ -23,14 +23,14 @@ async fn allow_does_not_change_the_key_of_the_attribute() {
 #[test]
 fn allow_does_not_change_the_value_of_the_macro() {
     let id = 10;
-    let key: String = key!("a:%s:#{id}", allow(literal_text));
-    assert_eq!(key, "a:%s:#10");
+    let key = key!("a:%s:#{id}", allow(literal_text));
+    assert_eq!(key, lockruntime::raw("a:%s:#10"));
 }
 
 #[test]
 fn angle_brackets_keep_a_sigil_without_allow() {
     let id = 10;
-    assert_eq!(key!("a:#<id>:$<id>"), "a:#10:$10");
+    assert_eq!(key!("a:#<id>:$<id>"), lockruntime::raw("a:#10:$10"));
 }
 
 #[test]

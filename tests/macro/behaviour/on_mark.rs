@@ -10,14 +10,15 @@ use std::time::Duration;
 use lockruntime::backend::memory::MemoryBackend;
 use lockruntime::backend::{
     AcquireReply, AcquireRequest, Backend, BackendError, BackendErrorKind, BoxFuture, Capabilities,
-    HeartbeatReply, HeartbeatRequest, Notifier, ReleaseRequest, Released, RenewRequest, Renewed,
-    Replies, Snapshot, WithdrawRequest, Withdrawn,
+    Entry, HeartbeatReply, HeartbeatRequest, Notifier, ReleaseRequest, Released, RenewRequest,
+    Renewed, Replaced, Replacement, Replies, Snapshot, WithdrawRequest, Withdrawn,
 };
 use lockruntime::testing::TestLocks;
 use lockruntime::{
     LockError, LockManager, OnInterrupted, OnMark, Resolution, Resolved, distributed_lock, key,
     start_effect,
 };
+use tests::lookups::Lookups;
 use tests::{logs, timing};
 use tokio::time::{Instant, sleep};
 
@@ -69,7 +70,7 @@ fn refuse_fails_or_skips_until_the_mark_is_resolved() {
 
         // No refusal has kept the key, also not for its `min_hold`.
         let answer = ready(Outcome::Ok(Resolution::<()>::NotDone));
-        let resolved = locks.resolve(key!("order:1"), answer).await.unwrap();
+        let resolved = locks.resolve(key!("order:1"), || answer).await.unwrap();
         assert_eq!(resolved.unwrap(), Resolved::NotDone);
         assert_eq!(expire(1).await.unwrap(), Some(()));
     });
@@ -95,9 +96,9 @@ async fn an_interrupted_function_with_on_mark_leaves_no_mark() {
     let process = TestLocks::new();
     let locks = process.manager();
     let request = locks.lock("order:1").on_mark(OnMark::Refuse);
-    let stopped = request.max_hold(DAY).run(pending::<()>()).await;
+    let stopped = request.max_hold(DAY).run(pending::<()>).await;
     assert_matches!(stopped, Err(LockError::HoldCapReached { .. }));
-    assert_eq!(locks.interrupted("order:1").await.unwrap(), None);
+    assert_eq!(locks.mark_ttl("order:1").await.unwrap(), None);
 }
 
 #[test]
@@ -120,15 +121,15 @@ fn a_list_a_shared_lock_and_a_nested_call_are_refused_too() {
         assert!(!is_busy(&locks, "account:1").await);
         assert_refused(by_permit(1).await);
         assert_refused(by_reader(1).await);
-        assert_refused(locks.lock("order:1").run(cancel(1)).await.unwrap());
-        assert_refused(locks.lock("order:1").run(by_list(1)).await.unwrap());
+        assert_refused(locks.lock("order:1").run(|| cancel(1)).await.unwrap());
+        assert_refused(locks.lock("order:1").run(|| by_list(1)).await.unwrap());
         let both = locks.lock_all(["account:1", "order:1"]);
-        assert_refused(both.run(by_list(1)).await.unwrap());
+        assert_refused(both.run(|| by_list(1)).await.unwrap());
         by_list(2).await.unwrap();
 
         let mut keys: Vec<_> = (0..200).map(|id| format!("account:{id}")).collect();
         keys.push("order:1".to_owned());
-        let all = locks.lock_all(keys.iter().map(String::as_str));
+        let all = locks.lock_all(keys.iter().map(lockruntime::raw));
         assert_refused(all.on_mark(OnMark::Refuse).acquire().await);
     });
 }
@@ -145,7 +146,7 @@ fn the_running_attempt_of_a_caller_is_no_mark() {
 /// Runs `nested` in an attempt to pay order 1, which then fails.
 async fn inside_payment<T>(locks: &LockManager, nested: impl Future<Output = T>) -> T {
     let order = locks.lock("order:1").once(Duration::MAX);
-    let attempt = async { Err::<(), _>(nested.await) };
+    let attempt = async || Err::<(), _>(nested.await);
     let payment = order.on_interrupted(OnInterrupted::Run).run(attempt);
     payment.await.unwrap().err().unwrap()
 }
@@ -169,7 +170,7 @@ fn a_nested_call_is_refused_until_its_caller_takes_its_effect_back() {
             }
             assert_refused(by_list(1).await);
             assert!(!is_busy(&locks, "account:1").await);
-            assert_refused(locks.lock("order:1").run(cancel(1)).await.unwrap());
+            assert_refused(locks.lock("order:1").run(|| cancel(1)).await.unwrap());
             assert!(!is_told(1).await.unwrap());
             cancel(2).await.unwrap();
 
@@ -252,9 +253,9 @@ fn each_way_of_the_builder_honours_it() {
         let request = || locks.lock("order:1").on_mark(OnMark::Refuse);
         assert_refused(request().acquire().await);
         assert_refused(request().try_acquire().await);
-        assert_refused(request().run(async {}).await);
+        assert_refused(request().run(async || {}).await);
         assert!(request().acquire_or_skip().await.unwrap().is_none());
-        assert!(request().run_or_skip(async {}).await.unwrap().is_none());
+        assert!(request().run_or_skip(async || {}).await.unwrap().is_none());
         locks
     });
     let request = || locks.lock("order:1").on_mark(OnMark::Refuse);
@@ -355,6 +356,18 @@ impl Backend for Scripted {
         self.inner.withdraw(request)
     }
 
+    fn read_result(&self, record: &str) -> BoxFuture<Result<Option<Entry>, BackendError>> {
+        self.inner.read_result(record)
+    }
+
+    fn replace_result(
+        &self,
+        record: &str,
+        replacement: Replacement,
+    ) -> BoxFuture<Result<Replaced, BackendError>> {
+        self.inner.replace_result(record, replacement)
+    }
+
     fn snapshot(&self, record: &str) -> BoxFuture<Result<Snapshot, BackendError>> {
         self.inner.snapshot(record)
     }
@@ -364,7 +377,7 @@ impl Backend for Scripted {
 async fn only_a_call_with_the_argument_looks() {
     let backend = Scripted::new([]);
     let locks = backend.manager();
-    locks.lock("order:1").run(async {}).await.unwrap();
+    locks.lock("order:1").run(async || {}).await.unwrap();
     assert_eq!(backend.lookups.load(SeqCst), 0);
     locks.scope(cancel(1)).await.unwrap();
     assert_eq!(backend.lookups.load(SeqCst), 1);
@@ -381,8 +394,8 @@ async fn a_function_does_not_run_if_its_mark_cannot_be_read() {
     for on_mark in [OnMark::Refuse, OnMark::Run] {
         let locks = Scripted::new([Answer::Fails(BackendErrorKind::Permission)]).manager();
         let request = locks.lock("order:1").on_mark(on_mark);
-        let outcome = request.run_or_skip(async {}).await;
-        assert_matches!(outcome, Err(LockError::Permission { .. }));
+        let outcome = request.run_or_skip(async || {}).await;
+        assert_matches!(&outcome, Err(LockError::Backend { source, .. }) if source.kind() == lockruntime::BackendErrorKind::Permission);
         assert!(!is_busy(&locks, "order:1").await);
     }
 }
@@ -406,21 +419,21 @@ async fn a_lock_that_is_lost_during_the_lookup_starts_nothing() {
     };
     let acquire = timing::soon("it notices", request.on_mark(OnMark::Run).acquire());
     let (acquired, ()) = tokio::join!(acquire, evict);
-    assert_matches!(acquired, Err(error @ LockError::Backend { .. }) if error.is_retryable());
+    assert_matches!(acquired, Err(error @ LockError::Backend { .. }) if error.is_safe_to_retry());
 }
 
 #[tokio::test(start_paused = true)]
 async fn the_lookup_counts_towards_the_wait() {
     let process = TestLocks::new();
     let locks = process.manager();
-    let outer = async {
+    let outer = async || {
         // The first call has the turn for 3 s, and the second can't read the mark after that.
-        let first = locks.lock("order:1").run(async {
+        let first = locks.lock("order:1").run(async || {
             sleep(Duration::from_secs(3)).await;
             process.cut();
         });
         let second = locks.lock("order:1").wait(Duration::from_secs(5));
-        let second = second.on_mark(OnMark::Refuse).run(async {});
+        let second = second.on_mark(OnMark::Refuse).run(async || {});
         let start = Instant::now();
         let (_, second) = tokio::join!(biased; first, second);
         process.heal();
@@ -437,7 +450,7 @@ async fn lock_a_slow_list(delays: &[Duration], watchdog: bool) -> Outcome<Durati
     let keys: Vec<_> = (0..delays.len() * 64)
         .map(|id| format!("order:{id}"))
         .collect();
-    let list = locks.lock_all(keys.iter().map(String::as_str));
+    let list = locks.lock_all(keys.iter().map(lockruntime::raw));
     let list = list
         .lease(timing::lease())
         .watchdog(watchdog)

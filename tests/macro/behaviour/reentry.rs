@@ -55,7 +55,7 @@ fn the_lock_is_kept_after_the_nested_call() {
     alone(async |locks| {
         let rival = locks.clone();
         let key = "boleto:42";
-        let body = async {
+        let body = async || {
             inner(42).await.unwrap();
             assert!(is_busy(&rival, key).await);
         };
@@ -67,7 +67,7 @@ fn the_lock_is_kept_after_the_nested_call() {
 fn a_spawned_task_is_a_rival() {
     alone(async |locks| {
         let rival = locks.clone();
-        let body = async {
+        let body = async || {
             let call = async move { rival.scope(inner(42)).await };
             let mut call = tokio::spawn(call);
             let early = tokio::time::timeout(Duration::from_millis(20), &mut call).await;
@@ -88,7 +88,7 @@ fn nested_calls_under_one_lock_take_turns() {
         let nested = |name: u32| {
             let (locks, inside, order) = (locks.clone(), Rc::clone(&inside), Rc::clone(&order));
             async move {
-                let body = async {
+                let body = async || {
                     inside.set(inside.get() + 1);
                     assert_eq!(inside.get(), 1, "two bodies under one lock");
                     for _ in 0..3 {
@@ -100,7 +100,7 @@ fn nested_calls_under_one_lock_take_turns() {
                 locks.lock("boleto:42").run(body).await.unwrap();
             }
         };
-        let body = async {
+        let body = async || {
             tokio::join!(nested(1), nested(2), nested(3));
         };
         locks.lock("boleto:42").run(body).await.unwrap();
@@ -111,8 +111,8 @@ fn nested_calls_under_one_lock_take_turns() {
 #[test]
 fn a_dropped_nested_call_passes_its_turn_on() {
     alone(async |locks| {
-        let body = async {
-            let stuck = locks.lock("boleto:42").run(std::future::pending::<()>());
+        let body = async || {
+            let stuck = locks.lock("boleto:42").run(std::future::pending::<()>);
             let short = tokio::time::timeout(Duration::from_millis(5), stuck).await;
             assert!(short.is_err());
             inner(42).await.unwrap();
@@ -127,12 +127,12 @@ fn a_nested_call_waits_no_longer_than_its_wait() {
     alone(async |locks| {
         let wait = Duration::from_millis(50);
         let nested = || locks.lock("boleto:42").wait(wait);
-        let body = async {
-            let long = nested().run(std::future::pending::<()>());
+        let body = async || {
+            let long = nested().run(std::future::pending::<()>);
             tokio::select! {
                 biased;
                 _ = long => panic!("it has no end"),
-                refused = nested().run(async {}) => refused.unwrap_err(),
+                refused = nested().run(async || {}) => refused.unwrap_err(),
             }
         };
         let outer = locks.lock("boleto:42").run(body);
@@ -156,12 +156,12 @@ fn nested_calls_in_opposite_orders_end() {
                 }
             };
             let nested = |first, second| {
-                lock(first).run(async move {
+                lock(first).run(async move || {
                     tokio::task::yield_now().await;
-                    lock(second).run(async {}).await
+                    lock(second).run(async || {}).await
                 })
             };
-            let body = async { tokio::join!(nested("a", "b"), nested("b", "a")) };
+            let body = async || tokio::join!(nested("a", "b"), nested("b", "a"));
             let outer = locks.lock_all(["a", "b"]).run(body);
             let ended = tokio::time::timeout(Duration::from_secs(10), outer).await;
             let (one, other) = ended.expect("they end").unwrap();
@@ -178,12 +178,12 @@ fn nested_calls_in_opposite_orders_end() {
 #[test]
 fn a_nested_call_with_several_keys_is_part_of_a_deadlock() {
     alone(async |locks| {
-        let one_by_one = locks.lock("b").run(async {
+        let one_by_one = locks.lock("b").run(async || {
             tokio::task::yield_now().await;
-            locks.lock("a").run(async {}).await
+            locks.lock("a").run(async || {}).await
         });
-        let at_once = locks.lock_all(["a", "b"]).run(async {});
-        let body = async { tokio::join!(one_by_one, at_once) };
+        let at_once = locks.lock_all(["a", "b"]).run(async || {});
+        let body = async || tokio::join!(one_by_one, at_once);
         let outer = locks.lock_all(["a", "b"]).run(body);
         let ended = tokio::time::timeout(Duration::from_secs(10), outer).await;
         let (one_by_one, at_once) = ended.expect("they end").unwrap();
@@ -197,7 +197,7 @@ fn a_nested_call_with_several_keys_is_part_of_a_deadlock() {
 #[test]
 fn a_guard_inside_of_its_own_body_is_a_self_deadlock() {
     alone(async |locks| {
-        let body = async { locks.lock("boleto:42").acquire().await };
+        let body = async || locks.lock("boleto:42").acquire().await;
         let error = locks
             .lock("boleto:42")
             .run(body)
@@ -212,7 +212,7 @@ fn a_guard_inside_of_its_own_body_is_a_self_deadlock() {
 fn another_manager_is_another_lock() {
     alone(async |locks| {
         let other = LockManager::memory();
-        let body = async {
+        let body = async || {
             other
                 .lock("boleto:42")
                 .acquire()

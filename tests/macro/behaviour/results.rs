@@ -4,6 +4,7 @@ use std::fmt::Display;
 use std::time::Duration;
 
 use lockruntime::{LockError, LockManager, distributed_lock};
+use tests::lookups::Lookups;
 
 struct Payment;
 struct Refund;
@@ -215,7 +216,7 @@ async fn a_result_lasts_up_to_ten_years() {
     locks.scope(literal()).await.unwrap();
     locks.scope(computed(2_555)).await.unwrap();
     for (key, days) in [("literal", 3_653), ("days:2555", 2_555)] {
-        let left = locks.stored_result(key).await.unwrap().unwrap();
+        let left = locks.result_ttl(key).await.unwrap().unwrap();
         assert!(left > DAY * (days - 1) && left <= DAY * days, "{left:?}");
     }
     let error = locks.scope(computed(3_654)).await.unwrap_err();

@@ -57,7 +57,7 @@ async fn the_first_work_starts_at_once_and_later_work_is_dropped_at_once() {
     let flights = Flights::new();
     let (start, started) = oneshot::channel();
     let (finish, finished) = oneshot::channel();
-    let first = flights.run(1, async {
+    let first = flights.run(1, async || {
         start.send(thread::current().id()).unwrap();
         finished.await.unwrap()
     });
@@ -66,9 +66,9 @@ async fn the_first_work_starts_at_once_and_later_work_is_dropped_at_once() {
 
     let (on_drop, dropped) = mpsc::channel();
     let second = with_drop(ready(2), move || on_drop.send(()).unwrap());
-    let second = flights.clone().run(1, second);
+    let second = flights.clone().run(1, || second);
     assert_eq!(dropped.try_recv(), Ok(()));
-    assert_eq!(flights.run(2, ready(3)).await.unwrap(), 3);
+    assert_eq!(flights.run(2, || ready(3)).await.unwrap(), 3);
     assert_eq!(format!("{flights:?}"), "SingleFlight { running: 1 }");
 
     // The futures are `Send`, and outlive the `SingleFlight`.
@@ -84,7 +84,7 @@ async fn an_event_callback_cannot_start_work_on_the_watchdog() {
     let builder = LockManager::builder().url("memory://");
     let builder = builder.on_event(move |event| {
         if let Event::Renewed { .. } = event {
-            drop(send.send(Flights::new().run(1, ready(1))));
+            drop(send.send(Flights::new().run(1, || ready(1))));
         }
     });
     let locks = builder.lease(timing::lease()).build().unwrap();
@@ -99,14 +99,14 @@ async fn the_work_finishes_after_every_caller_has_left() {
     let flights = Flights::new();
     let (resume, resumed) = oneshot::channel();
     let (finish, finished) = oneshot::channel();
-    let first = flights.run(1, async {
+    let first = flights.run(1, async || {
         resumed.await.unwrap();
         finish.send(()).unwrap();
         1
     });
     tokio::task::yield_now().await;
     assert!(first.now_or_never().is_none());
-    drop(flights.run(1, ready(2)));
+    drop(flights.run(1, || ready(2)));
     tokio::task::yield_now().await;
     assert_eq!(flights.running(), 1);
     resume.send(()).unwrap();
@@ -128,12 +128,10 @@ fn the_key_is_free_before_a_caller_is_woken_however_the_work_ends() {
     for end in ["returns", "panics", "is stopped", "never starts"] {
         let [runtime, _] = both_runtimes();
         let flights = Flights::new();
-        let work = async move {
-            match end {
-                "returns" => 1,
-                "panics" => panic!("on purpose"),
-                _ => pending().await,
-            }
+        let work = async move || match end {
+            "returns" => 1,
+            "panics" => panic!("on purpose"),
+            _ => pending().await,
         };
         let entered = runtime.enter();
         let mut caller = pin!(flights.run(1, work));
@@ -162,7 +160,7 @@ async fn runs_of_one_key_never_overlap_and_no_output_is_cached() {
             let mut last = 0;
             for _ in 0..500 {
                 let steps = Arc::clone(&steps);
-                let work = async move {
+                let work = async move || {
                     let start = steps.fetch_add(1, SeqCst);
                     tokio::task::yield_now().await;
                     assert_eq!(steps.fetch_add(1, SeqCst), start + 1);
@@ -194,7 +192,7 @@ async fn the_work_has_the_manager_of_its_first_caller() {
     let [holding, idle] = [LockManager::memory(), LockManager::memory()];
     let _guard = holding.lock("shared").acquire().await.unwrap();
     for (first, second, expected) in [(&holding, &idle, true), (&idle, &holding, false)] {
-        let call = || async { flights.run(1, is_refused()).await.unwrap() };
+        let call = || async { flights.run(1, || is_refused()).await.unwrap() };
         let both = tokio::join!(biased; first.scope(call()), second.scope(call()));
         assert_eq!(both, (expected, expected));
     }
@@ -208,13 +206,13 @@ async fn in_a_shutdown_the_work_only_gets_locks_if_a_locked_function_has_started
     let from_another_task = || {
         let locks = locks.clone();
         let flights = flights.clone();
-        let call = async move { flights.run(1, is_refused()).await.unwrap() };
+        let call = async move { flights.run(1, || is_refused()).await.unwrap() };
         tokio::spawn(async move { locks.scope(call).await }).map(Result::unwrap)
     };
-    let function = async {
+    let function = async || {
         assert!(shutdown.as_mut().now_or_never().is_none());
         timing::until_async("another task's work is refused", from_another_task).await;
-        assert!(!flights.run(1, is_refused()).await.unwrap());
+        assert!(!flights.run(1, || is_refused()).await.unwrap());
     };
     locks
         .scope(locks.lock("outer").run(function))
@@ -233,14 +231,14 @@ async fn a_panic_gives_each_caller_an_error_and_runs_no_other_work() {
             panic!("on purpose")
         }
     };
-    let callers: Vec<_> = (0..10).map(|_| flights.run(1, work())).collect();
+    let callers: Vec<_> = (0..10).map(|_| flights.run(1, || work())).collect();
     for result in join_all(callers).await {
         let error: FlightError = result.unwrap_err();
         let error: Box<dyn std::error::Error + Send + Sync> = error.clone().into();
         assert!(error.to_string().contains("panicked"), "{error}");
     }
     assert_eq!(runs.load(SeqCst), 1);
-    assert_eq!(flights.run(1, ready(1)).await.unwrap(), 1);
+    assert_eq!(flights.run(1, || ready(1)).await.unwrap(), 1);
 }
 
 #[tokio::test]
@@ -252,10 +250,12 @@ async fn a_panic_of_the_work_leaves_no_mark_on_its_callers_payment() {
             .once(Duration::from_secs(60))
             .on_interrupted(lockruntime::OnInterrupted::Run)
     };
-    let pay = async { Flights::new().run(1, async { panic!("on purpose") }).await };
+    let pay = async || Flights::new().run(1, async || panic!("on purpose")).await;
     locks.scope(once().run(pay)).await.unwrap().unwrap_err();
-    let retry = once().on_interrupted(lockruntime::OnInterrupted::Refuse);
-    assert!(retry.run(ready(Ok::<u8, ()>(1))).await.unwrap().is_ok());
+    let retry = once().on_interrupted(lockruntime::OnInterrupted::RefuseAfter(
+        lockruntime::EffectStart::AtStartEffect,
+    ));
+    assert!(retry.run(|| ready(Ok::<u8, ()>(1))).await.unwrap().is_ok());
 }
 
 #[test]
@@ -263,13 +263,13 @@ fn a_runtime_that_stops_gives_an_error_to_the_callers_on_another() {
     for stopping in both_runtimes() {
         let [_, other] = both_runtimes();
         let flights = Flights::new();
-        stopping.block_on(async { drop(flights.run(1, pending())) });
+        stopping.block_on(async { drop(flights.run(1, pending)) });
         let entered = other.enter();
-        let caller = flights.run(1, ready(1));
+        let caller = flights.run(1, || ready(1));
         drop(entered);
         drop(stopping);
         other.block_on(caller).unwrap_err();
-        let next = other.block_on(async { flights.run(1, ready(2)).await });
+        let next = other.block_on(async { flights.run(1, || ready(2)).await });
         assert_eq!(next.unwrap(), 2);
     }
 }
@@ -278,13 +278,15 @@ fn a_runtime_that_stops_gives_an_error_to_the_callers_on_another() {
 fn without_a_runtime_or_on_a_stopped_one_no_key_is_kept() {
     without_deadlock(|| {
         let flights = Flights::new();
-        let error = block_on(flights.run(1, ready(1))).unwrap_err().to_string();
+        let error = block_on(flights.run(1, || ready(1)))
+            .unwrap_err()
+            .to_string();
         assert!(error.contains("needs your tokio runtime"), "{error}");
         for runtime in both_runtimes() {
             let handle = runtime.handle().clone();
             drop(runtime);
             let _entered = handle.enter();
-            block_on(flights.run(1, ready(1))).unwrap_err();
+            block_on(flights.run(1, || ready(1))).unwrap_err();
         }
         assert_eq!(flights.running(), 0);
     });
@@ -302,21 +304,21 @@ fn the_work_and_its_drop_can_use_other_keys() {
                     if !finishes {
                         pending::<()>().await;
                     }
-                    inner.run(2, ready(2)).await.unwrap()
+                    inner.run(2, || ready(2)).await.unwrap()
                 };
                 let inner = flights.clone();
                 let drops = Arc::clone(&drops);
                 with_drop(work, move || {
-                    drop(inner.run(3, pending()));
+                    drop(inner.run(3, pending));
                     drops.fetch_add(1, SeqCst);
                 })
             };
             // The work is dropped without a runtime, at its end, as a duplicate, and in a shutdown.
-            drop(flights.run(1, work(true)));
+            drop(flights.run(1, || work(true)));
             runtime.block_on(async {
-                assert_eq!(flights.run(1, work(true)).await.unwrap(), 2);
-                drop(flights.run(1, work(false)));
-                drop(flights.run(1, work(false)));
+                assert_eq!(flights.run(1, || work(true)).await.unwrap(), 2);
+                drop(flights.run(1, || work(false)));
+                drop(flights.run(1, || work(false)));
             });
             drop(runtime);
             assert_eq!(drops.load(SeqCst), 4);
@@ -352,8 +354,8 @@ fn callers_of_ended_work<T: Clone + Send + Sync + 'static>(
 ) -> Vec<BoxFuture<'static, Result<T, FlightError>>> {
     let runtime = Builder::new_current_thread().build().unwrap();
     runtime.block_on(async {
-        drop(flights.run(1, ready(output)));
-        let callers = (0..count).map(|_| flights.run(1, pending()).boxed());
+        drop(flights.run(1, || ready(output)));
+        let callers = (0..count).map(|_| flights.run(1, pending).boxed());
         let callers = callers.collect();
         while flights.running() > 0 {
             tokio::task::yield_now().await;
@@ -415,14 +417,16 @@ fn a_caller_that_leaves_as_the_work_ends_takes_no_wake_up_with_it() {
 async fn a_caller_is_woken_although_the_others_are_dropped_forgotten_or_never_polled_again() {
     for panics in [false, true] {
         let flights = Flights::new();
-        let work = async move { if panics { panic!("on purpose") } else { 1 } };
+        let work = async move || {
+            if panics { panic!("on purpose") } else { 1 }
+        };
         drop(flights.run(1, work));
         let join = || {
-            let mut caller = flights.run(1, ready(2)).boxed();
+            let mut caller = flights.run(1, || ready(2)).boxed();
             let wakes = start_waiting(&mut caller);
             (caller, wakes)
         };
-        let _never_polled = flights.run(1, ready(2));
+        let _never_polled = flights.run(1, || ready(2));
         let _never_polled_again = join();
         let (patient, wakes) = join();
         drop(join());
@@ -430,14 +434,14 @@ async fn a_caller_is_woken_although_the_others_are_dropped_forgotten_or_never_po
         let is_woken = || wakes.0.load(SeqCst) > 0;
         timing::until("the caller is woken", timing::timeout(), is_woken).await;
         assert_eq!(patient.now_or_never().unwrap().is_err(), panics);
-        assert_eq!(flights.run(1, ready(3)).await.unwrap(), 3);
+        assert_eq!(flights.run(1, || ready(3)).await.unwrap(), 3);
     }
 }
 
 #[tokio::test]
 async fn callers_that_leave_running_work_leave_no_waker_behind() {
     let flights = Flights::new();
-    let wakes = start_waiting(&mut flights.run(1, pending()).boxed());
+    let wakes = start_waiting(&mut flights.run(1, pending).boxed());
     assert_eq!((flights.running(), Arc::strong_count(&wakes)), (1, 1));
 }
 
@@ -499,7 +503,7 @@ impl Drop for Output {
 /// Checks that the key is free, and can run new work.
 fn run_again(flights: &SingleFlight<u8, Output>) {
     let runtime = Builder::new_current_thread().build().unwrap();
-    let again = async { flights.run(1, ready(Output::PLAIN)).await };
+    let again = async { flights.run(1, || ready(Output::PLAIN)).await };
     assert_eq!(flights.running(), 0);
     assert!(runtime.block_on(again).is_ok());
 }
@@ -618,7 +622,7 @@ where
     let flights = SingleFlight::new();
     check(&flights);
     // The work itself needn't be `Sync`.
-    flights.run(key, ready(output).boxed())
+    flights.run(key, || ready(output).boxed())
 }
 
 #[tokio::test]

@@ -137,12 +137,12 @@ fn by_hand() {
         let guard = guard.expect("nobody has it");
         let request = || locks.lock("job");
         assert!(request().acquire_or_skip().await.unwrap().is_none());
-        assert_eq!(request().run_or_skip(async { 7 }).await.unwrap(), None);
+        assert_eq!(request().run_or_skip(async || 7).await.unwrap(), None);
         let both = locks.lock_all(["other", "job"]).acquire_or_skip().await;
         assert!(both.unwrap().is_none());
         assert!(!is_busy(&locks, "other").await, "all or none");
         guard.release().await.unwrap();
-        assert_eq!(request().run_or_skip(async { 7 }).await.unwrap(), Some(7));
+        assert_eq!(request().run_or_skip(async || 7).await.unwrap(), Some(7));
         let error = locks.lock("").acquire_or_skip().await.unwrap_err();
         assert!(matches!(error, LockError::InvalidKey { .. }), "{error}");
     });

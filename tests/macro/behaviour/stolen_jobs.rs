@@ -63,7 +63,7 @@ fn a_stolen_job_is_refused_if_the_executor_has_one_waker_for_each_thread() {
         let mut call = std::pin::pin!(
             locks
                 .lock("account:0")
-                .run(async { rayon_core::yield_now() })
+                .run(async || rayon_core::yield_now())
         );
         let waker = WAKER.with(Clone::clone);
         loop {
@@ -94,9 +94,9 @@ fn a_call_that_is_known_to_be_nested_runs_on_a_worker() {
         // the function awaits this call itself
         let awaited = locks
             .lock_all(["account:0", "account:1"])
-            .run(nested(&locks));
+            .run(|| nested(&locks));
         futures_executor::block_on(awaited).unwrap().unwrap();
-        let through_another = lock.run(locks.lock("account:1").run(nested(&locks)));
+        let through_another = lock.run(|| locks.lock("account:1").run(|| nested(&locks)));
         futures_executor::block_on(through_another)
             .unwrap()
             .unwrap()

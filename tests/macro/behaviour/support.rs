@@ -31,7 +31,7 @@ pub(crate) fn held() {
 
 /// Whether somebody has `key`, or waits for it.
 pub(crate) async fn is_busy(locks: &LockManager, key: &str) -> bool {
-    match locks.lock(key).try_acquire().await {
+    match locks.lock(lockruntime::raw(key)).try_acquire().await {
         Ok(guard) => {
             guard.release().await.unwrap();
             false

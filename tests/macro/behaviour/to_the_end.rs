@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use lockruntime::testing::TestLocks;
 use lockruntime::{Event, LockError, LockManager, distributed_lock};
+use tests::lookups::Lookups;
 use tests::timing::pass;
 use tokio::time::{Instant, timeout};
 
@@ -91,13 +92,13 @@ async fn a_function_without_once_finishes_under_its_lock() {
     let (_locks, manager, shop) = shop();
     let inside = manager.clone();
     let own = Arc::clone(&shop);
-    let write = async move {
+    let write = async move || {
         pass(SECOND * 3).await;
         own.note("written");
     };
     let call = manager.run_to_end(async move { inside.lock("k").run(write).await });
     assert!(timeout(SECOND, call).await.is_err());
-    let next = manager.lock("k").run(async { shop.notes() }).await;
+    let next = manager.lock("k").run(async || shop.notes()).await;
     assert_eq!(next.unwrap(), ["written"]);
 }
 
@@ -107,7 +108,7 @@ fn outside_of_tokio_the_rest_runs_in_a_thread() {
     let (begin, begun) = tokio::sync::oneshot::channel();
     let inside = manager.clone();
     let call = manager.run_to_end(async move {
-        let function = async {
+        let function = async || {
             begin.send(()).unwrap();
             goes.await.map(|()| 1).map_err(drop)
         };
@@ -127,7 +128,7 @@ fn outside_of_tokio_the_rest_runs_in_a_thread() {
         .lock("k")
         .once(SECOND * 600)
         .on_interrupted(lockruntime::OnInterrupted::Run)
-        .run(async { Ok::<_, ()>(2) });
+        .run(async || Ok::<_, ()>(2));
     assert_eq!(futures_executor::block_on(retry).unwrap().unwrap().value, 1);
 }
 
@@ -138,7 +139,7 @@ async fn max_hold_stops_a_function_that_runs_on() {
     assert!(timeout(SECOND, call).await.is_err());
     pass(SECOND * 200).await;
     assert_eq!(shop.notes(), ["charged"]);
-    assert!(manager.interrupted("order:1").await.unwrap().is_some());
+    assert!(manager.mark_ttl("order:1").await.unwrap().is_some());
 }
 
 #[tokio::test(start_paused = true)]
@@ -201,14 +202,7 @@ async fn an_inner_call_that_waits_until_the_end_of_a_shutdown_leaves_a_mark() {
     };
     let (paid, ()) = tokio::join!(manager.scope(shop.checkout(Duration::ZERO)), deploys);
     assert!(paid.unwrap_err().is_lost());
-    assert!(
-        other
-            .manager()
-            .interrupted("order:1")
-            .await
-            .unwrap()
-            .is_some()
-    );
+    assert!(other.manager().mark_ttl("order:1").await.unwrap().is_some());
     assert!(
         other
             .manager()
@@ -229,7 +223,7 @@ async fn the_error_of_an_inner_call_says_that_work_has_begun() {
         let ledger = manager.lock("ledger");
         [
             ledger.clone().try_acquire().await.map(drop),
-            ledger.clone().wait(SECOND).run(async {}).await,
+            ledger.clone().wait(SECOND).run(async || {}).await,
             manager
                 .lock_all(["a", "ledger"])
                 .try_acquire()
@@ -240,7 +234,7 @@ async fn the_error_of_an_inner_call_says_that_work_has_begun() {
     };
     assert_eq!(refusals().await, [false; 3]);
     assert_eq!(
-        manager.lock("order").run(refusals()).await.unwrap(),
+        manager.lock("order").run(|| refusals()).await.unwrap(),
         [true; 3]
     );
 }
@@ -280,14 +274,14 @@ async fn a_scoped_task_gets_its_locks_in_a_shutdown_while_its_function_runs() {
         let inside = manager.clone();
         tokio::spawn(manager.scope(async move {
             pass(after).await;
-            inside.lock("ledger:7").run(async {}).await
+            inside.lock("ledger:7").run(async || {}).await
         }))
     };
-    let function = manager.lock("order:1").run(async {
+    let function = manager.lock("order:1").run(async || {
         let late = spawn(SECOND * 3);
         (spawn(SECOND * 2).await.unwrap(), late)
     });
-    let keeps_it_going = manager.lock("order:2").run(pass(SECOND * 5));
+    let keeps_it_going = manager.lock("order:2").run(|| pass(SECOND * 5));
     let deploys = async {
         pass(SECOND).await;
         manager.shutdown(SECOND * 20).await;

@@ -44,7 +44,10 @@ async fn a_test_that_empties_its_table_pays_again_only_after_forgetting_the_resu
     assert_eq!(locks.scope(pay(&db, 42)).await.unwrap(), 1);
     assert!(rows(&db).await.is_empty());
 
-    assert!(locks.forget_result_in(&db, "boleto:42").await.unwrap());
+    assert_eq!(
+        locks.forget_result_in(&db, "boleto:42").await.unwrap(),
+        lockruntime::Forgotten::Deleted
+    );
     assert_eq!(locks.scope(pay(&db, 42)).await.unwrap(), 2);
 
     let (_, sql) = TESTING.split_once("```sql").unwrap();
@@ -231,7 +234,7 @@ mod outages {
                 .once(Duration::from_secs(60))
                 .on_interrupted(lockruntime::OnInterrupted::Run)
                 .fingerprint(amount);
-            once.run(async { Ok::<_, ()>(()) }).await
+            once.run(async || Ok::<_, ()>(())).await
         };
         charge("1").await.unwrap().unwrap();
         let other_request = charge("2").await.unwrap_err();

@@ -179,7 +179,7 @@ async fn the_repair_serves_no_result_that_lacks_a_fingerprint_or_has_another_fun
     let text = lockruntime::fingerprint(&REQUEST).unwrap();
     let nameless = locks.lock("invoice:2").once(DAY).fingerprint(&text);
     let nameless = nameless.on_interrupted(OnInterrupted::Run);
-    let stored = nameless.run(async { Ok::<_, ()>(json!({ "number": 7 })) });
+    let stored = nameless.run(async || Ok::<_, ()>(json!({ "number": 7 })));
     stored.await.unwrap().unwrap();
     for id in [1, 2] {
         let outcome = locks.scope(pay(locks, bank, &user(1), id, USD, None)).await;
@@ -283,7 +283,7 @@ async fn erasure_fails_on_a_receipt_of_an_unknown_shape() {
         let locks = lockruntime::LockManager::memory();
         let once = locks.lock("invoice:1").once(DAY);
         let once = once.on_interrupted(OnInterrupted::Run);
-        once.run(async { Ok::<_, ()>(receipt) })
+        once.run(async || Ok::<_, ()>(receipt))
             .await
             .unwrap()
             .unwrap();

@@ -29,7 +29,7 @@ pub(super) async fn fresh_tokens(state: &AppState, account: u64) -> Result<Token
         return Ok(tokens);
     }
     let rotation = state.locks.scope(rotate(state.clone(), account));
-    let work = async { rotation.await.map_err(Arc::from) };
+    let work = async || rotation.await.map_err(Arc::from);
     let shared = state.refreshes.run((account, tokens.version), work);
     Ok(shared.await??)
 }

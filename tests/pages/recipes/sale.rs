@@ -52,7 +52,7 @@ async fn with_a_mutex_in_front_only_one_buyer_in_each_instance_finds_no_stock_un
             if sold_out_at.is_some_and(|at: Instant| at.elapsed() < Duration::from_secs(1)) {
                 return false;
             }
-            let buy = async {
+            let buy = async || {
                 turns.fetch_add(1, SeqCst);
                 let left = stock.load(SeqCst);
                 sleep(Duration::from_millis(20)).await;

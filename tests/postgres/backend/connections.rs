@@ -129,7 +129,7 @@ async fn a_transaction_that_keeps_a_mutex_delays_no_other_key_and_is_ended() {
 
     let locks = manager(&url);
     let own = locks.clone();
-    let delayed = tokio::spawn(async move { own.lock("boleto:42").run(async {}).await });
+    let delayed = tokio::spawn(async move { own.lock("boleto:42").run(async || {}).await });
     sql.until(&format!(
         "EXISTS (SELECT FROM pg_stat_activity WHERE {pid} = ANY (pg_blocking_pids(pid)))"
     ));

@@ -136,7 +136,7 @@ async fn while_commits_hang_no_function_starts_and_connections_do_not_pile_up() 
     let hangs = async {
         for key in 0.. {
             let error = locks
-                .lock(&format!("boleto:{key}"))
+                .lock(lockruntime::raw(format!("boleto:{key}")))
                 .acquire()
                 .await
                 .unwrap_err();
@@ -152,7 +152,7 @@ async fn while_commits_hang_no_function_starts_and_connections_do_not_pile_up() 
     assert!((1..=2).contains(&hanging), "{hanging}");
     server.set("synchronous_standby_names", "");
     assert_works(&manager(&url)).await;
-    let works = || async { locks.lock("later").run(async {}).await.is_ok() };
+    let works = || async { locks.lock("later").run(async || {}).await.is_ok() };
     timing::until_async("the manager recovers", works).await;
 }
 

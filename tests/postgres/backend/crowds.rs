@@ -106,7 +106,7 @@ async fn a_permit_of_a_crowd_is_free_after_its_min_hold() {
     let other = manager(&url);
     let kept = other.lock("export").permits(PERMITS);
     kept.min_hold(Duration::from_secs(2))
-        .run(async {})
+        .run(async || {})
         .await
         .unwrap();
     // Otherwise it would release the permit again when that time is over.

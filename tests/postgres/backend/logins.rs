@@ -278,7 +278,7 @@ fn the_variables_of_libpq_demand_encryption_and_a_certificate() {
 async fn lock_with_variables() {
     let url = std::env::var("URL_WITH_VARIABLES");
     let locks = manager(&url.unwrap_or_else(|_| at("anyhow", "localhost", "")));
-    locks.lock("variables").run(async {}).await.unwrap();
+    locks.lock("variables").run(async || {}).await.unwrap();
 }
 
 /// The kernel leads `0.0.0.0` to the loopback address, but the manager takes it for a remote host.

@@ -29,7 +29,7 @@ const EXTENDED: &str =
 /// A manager sweeps after its first lock.
 async fn start_sweeping(url: &str) -> LockManager {
     let locks = manager(&format!("{url}&app=app&env=prod"));
-    locks.lock("sweeper").run(async {}).await.unwrap();
+    locks.lock("sweeper").run(async || {}).await.unwrap();
     locks
 }
 
@@ -78,7 +78,7 @@ async fn a_sweep_is_postponed_if_it_could_delete_a_name_that_was_skipped() {
     sql.until(&format!("{EXTENDED} = 2"));
     // These requests share a connection with the sweep, so they would come after it.
     for _ in 0..3 {
-        locks.lock("later").run(async {}).await.unwrap();
+        locks.lock("later").run(async || {}).await.unwrap();
     }
     assert_eq!(sql.run(&format!("SELECT {IS_SWEPT}")), ["f"]);
 
@@ -129,7 +129,7 @@ async fn a_mark_whose_name_is_lost_is_a_gap_until_the_next_call() {
     assert!(output.out.contains("boleto:1") && output.complaints.contains("incomplete"));
 
     let locks = manager(&url);
-    locks.lock("boleto:2").run(async {}).await.unwrap();
+    locks.lock("boleto:2").run(async || {}).await.unwrap();
     let list = locks.list_interrupted("*").await.unwrap();
     assert_eq!((list.keys.len(), list.gaps.len()), (2, 0));
 }

@@ -65,7 +65,7 @@ fn manager(url: &str) -> LockManager {
 
 async fn assert_works(locks: &LockManager) {
     let key = format!("works:{}", rand::random::<u64>());
-    let guard = locks.lock(&key).acquire().await.unwrap();
+    let guard = locks.lock(lockruntime::raw(&key)).acquire().await.unwrap();
     guard.release().await.unwrap();
 }
 

@@ -19,9 +19,11 @@ const LAST: &str = "SELECT max(number) FROM lockruntime.migrations";
 const BACKUP: &str = "BEGIN; LOCK lockruntime.results IN ACCESS SHARE MODE";
 
 async fn pay(locks: &LockManager, key: &str) -> bool {
-    let once = locks.lock(key).once(Duration::from_secs(600));
+    let once = locks
+        .lock(lockruntime::raw(key))
+        .once(Duration::from_secs(600));
     let once = once.on_interrupted(OnInterrupted::Run);
-    let paid = once.run(async { Ok::<_, ()>(7) }).await;
+    let paid = once.run(async || Ok::<_, ()>(7)).await;
     paid.unwrap().unwrap().replayed
 }
 

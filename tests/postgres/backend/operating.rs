@@ -83,7 +83,7 @@ async fn lockctl_shows_releases_and_forgets() {
         .lock("boleto:42")
         .once(LONG * 10)
         .on_interrupted(lockruntime::OnInterrupted::Run)
-        .run(async { Ok::<_, ()>(1) });
+        .run(async || Ok::<_, ()>(1));
     done.await.unwrap().unwrap();
     assert!(
         lockctl(&looks, &["show", "boleto:42"])

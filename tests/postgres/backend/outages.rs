@@ -43,7 +43,7 @@ async fn a_call_waits_through_logins_that_are_refused_with_an_unknown_code() {
     let locks = manager(&url(&proxy.address(), DATABASE));
     tokio::join!(assert_works(&locks), async {
         let error = locks.snapshot("any").await.unwrap_err();
-        assert!(error.is_retryable(), "{error}");
+        assert!(error.is_safe_to_retry(), "{error}");
         proxy.heal();
     });
 }
@@ -68,7 +68,7 @@ async fn pay(locks: &LockManager, receipt: u32, meanwhile: impl FnOnce()) -> u32
         .lock("boleto:42")
         .once(LONG * 10)
         .on_interrupted(lockruntime::OnInterrupted::Run)
-        .run(async {
+        .run(async || {
             meanwhile();
             Ok::<_, ()>(receipt)
         });

@@ -26,10 +26,12 @@ async fn pay_some(locks: &LockManager) {
     for _ in 0..10 {
         let key = format!("boleto:{}", rand::random::<u64>());
         for is_replay in [false, true] {
-            let once = locks.lock(&key).once(LONG);
-            let once = once.on_interrupted(OnInterrupted::Refuse);
+            let once = locks.lock(lockruntime::raw(&key)).once(LONG);
+            let once = once.on_interrupted(OnInterrupted::RefuseAfter(
+                lockruntime::EffectStart::AtStartEffect,
+            ));
             // Reject mode repeats no request, so a failed statement would show.
-            let done = once.try_run(async { Ok::<_, ()>(1) }).await;
+            let done = once.try_run(async || Ok::<_, ()>(1)).await;
             assert_eq!(done.unwrap().unwrap().replayed, is_replay);
         }
     }

@@ -47,7 +47,7 @@ async fn hand_off(one: &LockManager, other: &LockManager, name: &str) {
             .lock(KEY)
             .once(LONG * 10)
             .on_interrupted(lockruntime::OnInterrupted::Run);
-        let done = call.run(async { Ok::<_, ()>(value.to_owned()) }).await;
+        let done = call.run(async || Ok::<_, ()>(value.to_owned())).await;
         assert_eq!(done.unwrap().unwrap().value, RECEIPT, "{name}");
     }
 }
@@ -84,7 +84,7 @@ async fn a_login_that_works_as_another_role_ends_a_stuck_request() {
             "BEGIN; SELECT lockruntime.open_key(sha256('lib_lock:app:prod:{login}'), 0)"
         ));
         let locks = manager(&format!("{url}&user={login}"));
-        let call = locks.lock(login).run(async {});
+        let call = locks.lock(login).run(async || {});
         timing::soon("the key is free", call).await.unwrap();
         assert!(stuck.attempt("COMMIT").is_err());
     });

@@ -189,7 +189,7 @@ async fn a_large_result_gets_time_to_share_a_slow_link() {
         .lock("boleto:large")
         .once(LONG)
         .on_interrupted(lockruntime::OnInterrupted::Run);
-    let pay = once.run(async { Ok::<_, ()>("x".repeat(250_000)) });
+    let pay = once.run(async || Ok::<_, ()>("x".repeat(250_000)));
     timing::soon("it is stored", pay).await.unwrap().unwrap();
     // Beside two more of its size, the result takes this long at 250 kB/s.
     assert!(start.elapsed() >= Duration::from_secs(3));

@@ -20,7 +20,7 @@ async fn age_and_sweep(url: &str, sql: &mut Sql) -> LockManager {
          UPDATE lockruntime.marks SET expires = expires - 10800000000",
     );
     let locks = manager(url);
-    locks.lock("sweeper").run(async {}).await.unwrap();
+    locks.lock("sweeper").run(async || {}).await.unwrap();
     locks
 }
 
@@ -130,7 +130,11 @@ async fn under_a_steady_load_of_new_keys_the_tables_stop_growing() {
     let (mut locks, mut sizes) = (manager(&url), Vec::new());
     for round in 0..9 {
         let keys: Vec<_> = (0..300).map(|key| format!("{round}:{key:0>200}")).collect();
-        let ran = join_all(keys.iter().map(|key| locks.lock(key).run(async {}))).await;
+        let ran = join_all(
+            keys.iter()
+                .map(|key| locks.lock(lockruntime::raw(key)).run(async || {})),
+        )
+        .await;
         ran.into_iter().for_each(Result::unwrap);
         locks = age_and_sweep(&url, &mut sql).await;
         sql.until("(SELECT count(*) FROM lockruntime.locks) <= 1");
@@ -164,8 +168,15 @@ async fn keys_and_results_have_any_length_and_any_characters() {
         "支払い 💸",
         &long,
     ] {
-        let guard = locks.lock(key).acquire().await.unwrap();
-        assert!(locks.lock(key).try_acquire().await.unwrap_err().is_busy());
+        let guard = locks.lock(lockruntime::raw(key)).acquire().await.unwrap();
+        assert!(
+            locks
+                .lock(lockruntime::raw(key))
+                .try_acquire()
+                .await
+                .unwrap_err()
+                .is_busy()
+        );
         let listed = locks.list("*").await.unwrap().locks;
         assert_eq!(
             Vec::from_iter(listed.iter().map(|lock| &*lock.key)),
@@ -174,10 +185,10 @@ async fn keys_and_results_have_any_length_and_any_characters() {
         guard.release().await.unwrap();
         for value in [key, "another"] {
             let done = locks
-                .lock(key)
+                .lock(lockruntime::raw(key))
                 .once(LONG)
                 .on_interrupted(lockruntime::OnInterrupted::Run)
-                .run(async { Ok::<_, ()>(value.to_owned()) });
+                .run(async || Ok::<_, ()>(value.to_owned()));
             assert_eq!(done.await.unwrap().unwrap().value, key);
         }
     }
@@ -192,7 +203,7 @@ async fn a_list_has_all_locks_of_its_environment_however_many() {
     let mut keys: Vec<_> = (0..1_100).map(|key| format!("boleto:{key}")).collect();
     let _guards = join_all(
         keys.iter()
-            .map(async |key| locks.lock(key).acquire().await.unwrap()),
+            .map(async |key| locks.lock(lockruntime::raw(key)).acquire().await.unwrap()),
     )
     .await;
     keys.sort();

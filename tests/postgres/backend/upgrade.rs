@@ -267,7 +267,7 @@ async fn older_migrations_that_are_applied_again_drop_no_header() {
             .lock("boleto:1")
             .once(Duration::MAX)
             .fingerprint(amount);
-        let charge = async {
+        let charge = async || {
             lockruntime::start_effect();
             Err::<u32, _>("no answer")
         };

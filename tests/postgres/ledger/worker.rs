@@ -69,7 +69,7 @@ pub(crate) enum Failure {
 
 impl From<LockError> for Failure {
     fn from(error: LockError) -> Self {
-        if !error.is_retryable() {
+        if !error.is_safe_to_retry() {
             return Self::Permanent(format!("{error:#}"));
         }
         let kinds = [

@@ -15,7 +15,11 @@ async fn time_calls(server: &PostgresServer, managers: &[LockManager], key: &str
     let callers = (0..CALLERS).zip(managers.iter().cycle());
     join_all(callers.map(async |(_, locks)| {
         for _ in 0..CALLS / CALLERS {
-            locks.lock(key).run(async {}).await.expect("no failure");
+            locks
+                .lock(lockruntime::raw(key))
+                .run(async || {})
+                .await
+                .expect("no failure");
         }
     }))
     .await;

@@ -19,7 +19,13 @@ async fn admit_readers(server: &PostgresServer, locks: &LockManager, count: u32)
     let began = Instant::now();
     let readers = JoinSet::from_iter((0..count).map(|_| {
         let locks = locks.clone();
-        async move { locks.lock(&format!("doc:{count}")).read().acquire().await }
+        async move {
+            locks
+                .lock(lockruntime::raw(format!("doc:{count}")))
+                .read()
+                .acquire()
+                .await
+        }
     }));
     let mut slowest = Duration::ZERO;
     let others = async {
@@ -57,7 +63,7 @@ async fn count_permits_in_use(locks: &LockManager) -> u32 {
         let (locks, in_use) = (locks.clone(), Arc::clone(&in_use));
         async move {
             loop {
-                let work = async {
+                let work = async || {
                     assert!(in_use.fetch_add(1, Relaxed) < PERMITS);
                     sleep(Duration::from_secs(1)).await;
                     in_use.fetch_sub(1, Relaxed);
@@ -79,7 +85,11 @@ async fn count_permits_in_use(locks: &LockManager) -> u32 {
 
 pub(crate) async fn run(server: &PostgresServer) {
     let locks = LockManager::from_url(&url(&server.address(), DATABASE)).expect("a valid URL");
-    locks.lock("other").run(async {}).await.expect("no failure");
+    locks
+        .lock("other")
+        .run(async || {})
+        .await
+        .expect("no failure");
     println!(
         "\n| readers of one key | all are in after | server time a reader | slowest other call |"
     );

@@ -79,15 +79,26 @@ impl Locks {
         };
         match self {
             Self::Ours(locks) if calls == Calls::Once => {
-                let once = locks.lock(&key).once(Duration::from_secs(3_600));
-                let pay = async {
+                let once = locks
+                    .lock(lockruntime::raw(&key))
+                    .once(Duration::from_secs(3_600));
+                let pay = async || {
                     lockruntime::start_effect();
                     Ok::<_, ()>("paid".to_owned())
                 };
-                let done = once.on_interrupted(OnInterrupted::Refuse).run(pay).await;
+                let done = once
+                    .on_interrupted(OnInterrupted::RefuseAfter(
+                        lockruntime::EffectStart::AtStartEffect,
+                    ))
+                    .run(pay)
+                    .await;
                 assert!(matches!(done, Ok(Ok(_))), "{done:?}");
             }
-            Self::Ours(locks) => locks.lock(&key).run(async {}).await.expect("no failure"),
+            Self::Ours(locks) => locks
+                .lock(lockruntime::raw(&key))
+                .run(async || {})
+                .await
+                .expect("no failure"),
             Self::ByHand(tables) => {
                 let steps = match calls {
                     Calls::Once => [Step::Acquire, Step::Store],

@@ -126,7 +126,7 @@ impl Rival {
                 Ok(tx.commit().await.map(|()| receipt)?)
             }
             Way::Transaction(locks) => {
-                let once = locks.lock(key).once(DAY);
+                let once = locks.lock(lockruntime::raw(key)).once(DAY);
                 let call = once.transaction(&self.sqlx, async |tx| book(tx, key, pause).await);
                 Ok(call.await??.value)
             }
@@ -165,7 +165,12 @@ impl Rival {
             Way::Within(locks) => {
                 let mut client = self.deadpool.get().await?;
                 let tx = client.transaction().await?;
-                let receipt = match locks.lock(key).once(DAY).claim_within(&*tx).await? {
+                let receipt = match locks
+                    .lock(lockruntime::raw(key))
+                    .once(DAY)
+                    .claim_within(&*tx)
+                    .await?
+                {
                     Claimed::Stored(receipt) => receipt,
                     Claimed::New(claim) => {
                         let receipt = book_with_tokio_postgres(&tx, key, pause).await?;
@@ -175,7 +180,7 @@ impl Rival {
                 Ok(tx.commit().await.map(|()| receipt)?)
             }
             Way::Transaction(locks) => {
-                let once = locks.lock(key).once(DAY);
+                let once = locks.lock(lockruntime::raw(key)).once(DAY);
                 let call = once.transaction(&self.deadpool, async |tx| {
                     book_with_tokio_postgres(tx, key, pause).await
                 });
@@ -196,7 +201,10 @@ impl Rival {
             Way::Within(locks) => Some(locks),
             Way::Transaction(locks) => {
                 let add = async |tx: &mut PgConnection| add_one(tx, BALANCE, account).await;
-                return locks.lock(account).transaction(&self.sqlx, add).await?;
+                return locks
+                    .lock(lockruntime::raw(account))
+                    .transaction(&self.sqlx, add)
+                    .await?;
             }
         };
         let mut tx = self.sqlx.begin().await?;

@@ -172,7 +172,14 @@ impl Database {
     pub(crate) async fn is_somebody_blocked(&self, polled: &[String]) -> bool {
         let mut gates = vec!["NULL".to_owned()];
         for key in polled {
-            if !self.locks.snapshot(key).await.unwrap().waiting.is_empty() {
+            if !self
+                .locks
+                .snapshot(lockruntime::raw(key))
+                .await
+                .unwrap()
+                .waiting
+                .is_empty()
+            {
                 return true;
             }
             gates.push(format!(

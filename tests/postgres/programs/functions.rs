@@ -65,7 +65,7 @@ impl Output for () {
 
 /// Ignores an error that a later call may not have. Any other makes the caller roll back, as `expect` does.
 fn leave_for_later(error: LockError) {
-    if !error.is_retryable() {
+    if !error.is_safe_to_retry() {
         resume_unwind(Box::new(MEANT));
     }
 }
@@ -144,7 +144,7 @@ pub(crate) async fn call_within(
     if form.lock == Lock::Within {
         return annotated_within(form, locks, key, tx, work).await;
     }
-    let (request, waits) = (locks.lock(key), form.mode == Mode::Queue);
+    let (request, waits) = (locks.lock(lockruntime::raw(key)), form.mode == Mode::Queue);
     if !form.once {
         match waits {
             true => request.acquire_within(&mut *tx).await?,

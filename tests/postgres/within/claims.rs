@@ -41,7 +41,7 @@ everywhere! {
             begin!(tx, &db);
             match deposit(&locks, &mut tx, &bank.key).await {
                 Ok(()) => drop(tx.book(&bank.key).await.unwrap()),
-                Err(Failure::Lock(error)) => assert!(error.is_retryable() && bank.database != "read_committed", "{error}"),
+                Err(Failure::Lock(error)) => assert!(error.is_safe_to_retry() && bank.database != "read_committed", "{error}"),
                 Err(error) => panic!("{error:?}"),
             }
             let is_open = tx.run("SELECT").await.is_ok();
@@ -112,7 +112,7 @@ everywhere! {
             assert_no_result(&bank, way).await;
             let with_transaction = lock_error(crate::bank::pay(&bank.locks, &bank.pool_of(ROLE), &bank.key).await);
             assert!(matches!(with_transaction, LockError::NoResult { .. }), "{way}: {with_transaction}");
-            assert!(locks.forget_result_in(&bank.pool_of(ROLE), &bank.key).await.unwrap());
+            assert_eq!(locks.forget_result_in(&bank.pool_of(ROLE), lockruntime::raw(&bank.key)).await.unwrap(), lockruntime::Forgotten::Deleted);
         }
         assert_eq!(bank.receipts().await.len(), 2);
     }
@@ -128,12 +128,12 @@ everywhere! {
                 tx.run("SAVEPOINT before").await.unwrap();
             }
             let error = lock_error(pay(&locks, &mut tx, &bank.key, &format!("{sql}; {book}")).await);
-            assert!(matches!(error, LockError::CommitUnknown { .. }) && !error.is_retryable(), "{sql}: {error}");
+            assert!(matches!(error, LockError::CommitUnknown { .. }) && !error.is_safe_to_retry(), "{sql}: {error}");
             commit(tx).await;
             assert_eq!(bank.receipts().await.len(), usize::from(sql.starts_with("COMMIT")), "{sql}");
             let db = bank.pool_of(ROLE);
             begin!(other, &db);
-            locks.lock(&bank.key).acquire_within(&mut other).await.unwrap();
+            locks.lock(lockruntime::raw(&bank.key)).acquire_within(&mut other).await.unwrap();
             commit(other).await;
         }
         assert_no_result(&bank, "it has committed").await;
@@ -147,7 +147,7 @@ everywhere! {
         let late = pay(&locks, &mut tx, &bank.key, "").await;
         match bank.database {
             "read_committed" => assert_eq!(late.unwrap(), receipt),
-            _ => assert!(lock_error(late).is_retryable()),
+            _ => assert!(lock_error(late).is_safe_to_retry()),
         }
         commit(tx).await;
         assert_eq!(bank.receipts().await, [receipt]);
@@ -162,10 +162,10 @@ everywhere! {
             begin!(other, &db);
             match has_once {
                 true => drop(pay(&locks, &mut other, &bank.key, "decline").await.unwrap_err()),
-                false => locks.lock(&bank.key).acquire_within(&mut other).await.unwrap(),
+                false => locks.lock(lockruntime::raw(&bank.key)).acquire_within(&mut other).await.unwrap(),
             }
             commit(other).await;
-            let late = locks.lock(&bank.key).acquire_within(&mut tx).await;
+            let late = locks.lock(lockruntime::raw(&bank.key)).acquire_within(&mut tx).await;
             assert_eq!(late.is_ok(), bank.database == "read_committed");
             roll_back(tx).await;
         }
@@ -198,7 +198,10 @@ async fn pays_inside(locks: &LockManager, tx: &mut Tx<'_>, key: &str) -> Result<
         error.to_string().contains("an enclosing or cancelled"),
         "{error}"
     );
-    locks.lock(key).try_acquire_within(&mut *tx).await?;
+    locks
+        .lock(lockruntime::raw(key))
+        .try_acquire_within(&mut *tx)
+        .await?;
     Ok(tx.book(key).await?)
 }
 
@@ -214,7 +217,7 @@ on_each_driver! {
 
     async fn two_calls_do_the_same_as_the_attribute(bank: Bank) {
         let locks = bank.without_storage();
-        let once = || locks.lock(&bank.key).once(DAY);
+        let once = || locks.lock(lockruntime::raw(&bank.key)).once(DAY);
         begin!(tx, &bank.db);
         let Claimed::<i64>::New(claim) = once().claim_within(&mut tx).await.unwrap() else { panic!("it is stored") };
         claim.try_remove(&mut tx).await.unwrap();
@@ -237,7 +240,7 @@ async fn a_value_is_only_stored_in_the_claim_of_its_own_call() {
     let mut claims = Vec::new();
     for _ in 0..2 {
         tx.run("ROLLBACK TO before").await.unwrap();
-        let once = locks.lock(&bank.key).once(DAY);
+        let once = locks.lock(lockruntime::raw(&bank.key)).once(DAY);
         claims.push(once.claim_within::<i64, _>(&mut tx).await.unwrap());
     }
     let Claimed::New(first) = claims.remove(0) else {
@@ -252,7 +255,7 @@ async fn a_function_that_ignores_an_sql_error_does_not_succeed() {
     let bank = Bank::new();
     let locks = bank.without_storage();
     begin!(tx, &bank.db);
-    let once = locks.lock(&bank.key).once(DAY);
+    let once = locks.lock(lockruntime::raw(&bank.key)).once(DAY);
     let Claimed::New(claim) = once.claim_within(&mut tx).await.unwrap() else {
         panic!("it is stored")
     };
@@ -269,7 +272,11 @@ async fn a_function_that_ignores_an_sql_error_does_not_succeed() {
 async fn a_waiting_call_gets_a_result_that_expires_at_once_and_a_later_call_runs() {
     let bank = Bank::new();
     let (locks, db) = (bank.without_storage(), bank.pool_of(ROLE));
-    let briefly = || locks.lock(&bank.key).once(Duration::from_millis(1));
+    let briefly = || {
+        locks
+            .lock(lockruntime::raw(&bank.key))
+            .once(Duration::from_millis(1))
+    };
     begin!(tx, &bank.db);
     begin!(waiter, &db);
     let Claimed::New(claim) = briefly().claim_within(&mut tx).await.unwrap() else {
@@ -308,7 +315,11 @@ async fn a_value_that_is_too_large_is_returned_once_and_not_paid_again() {
 async fn a_call_inside_itself_is_also_refused_after_the_time_of_once() {
     let bank = Bank::new();
     let locks = bank.without_storage();
-    let briefly = || locks.lock(&bank.key).once(Duration::from_millis(1));
+    let briefly = || {
+        locks
+            .lock(lockruntime::raw(&bank.key))
+            .once(Duration::from_millis(1))
+    };
     begin!(tx, &bank.db);
     let _outer = briefly().claim_within::<(), _>(&mut tx).await.unwrap();
     tx.run("SELECT pg_sleep(0.01)").await.unwrap();
@@ -346,10 +357,10 @@ async fn a_row_whose_result_or_claim_is_gone_only_stays_to_fence_old_holders() {
         );
         commit(tx).await;
         let had_result = locks
-            .forget_result_in(&bank.admin, &bank.key)
+            .forget_result_in(&bank.admin, lockruntime::raw(&bank.key))
             .await
             .unwrap();
-        assert_eq!(had_result, !fails);
+        assert_eq!(had_result == lockruntime::Forgotten::Deleted, !fails);
         let row = format!(
             "lockruntime.commits WHERE key = '{}' AND expires - now() BETWEEN '23 hours' AND '25 hours'",
             bank.record()

@@ -57,7 +57,10 @@ macro_rules! with_sqlx {
                 let mut tx = db.begin().await?;
                 pay(&mut tx, &key).await?;
                 pay_in(&mut tx, &key).await?;
-                locks.lock(&key).acquire_within(&mut tx).await?;
+                locks
+                    .lock(lockruntime::raw(&key))
+                    .acquire_within(&mut tx)
+                    .await?;
                 Ok(tx.commit().await?)
             })
             .await;
@@ -152,11 +155,11 @@ async fn a_client_need_not_name_the_types_of_the_parameters() {
     let (locks, mut client) = (bank.without_storage(), db.get().await.unwrap());
     let tx = client.transaction().await.unwrap();
     let untyped = || Untyped(tx.client());
-    let both = locks.lock_all([&*bank.key, "untyped"]);
+    let both = locks.lock_all([&*bank.key, "untyped"].map(lockruntime::raw));
     both.acquire_within(untyped()).await.unwrap();
     for stores in [false, true] {
         match locks
-            .lock(&bank.key)
+            .lock(lockruntime::raw(&bank.key))
             .once(DAY)
             .claim_within(untyped())
             .await

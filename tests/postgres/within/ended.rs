@@ -90,11 +90,11 @@ on_each_driver! {
         for (sql, succeeds) in [("ROLLBACK", true), ("ROLLBACK", false), ("COMMIT", true), ("COMMIT", false)] {
             begin!(tx, &bank.db);
             let error = lock_error(ends(&locks, &mut tx, &bank.key, sql, succeeds).await);
-            assert!(matches!(error, LockError::CommitUnknown { .. }) && !error.is_retryable(), "{sql} {succeeds}: {error}");
+            assert!(matches!(error, LockError::CommitUnknown { .. }) && !error.is_safe_to_retry(), "{sql} {succeeds}: {error}");
             roll_back(tx).await;
             let again = lock_error(request(&locks, &bank.pool_of(ROLE), &bank.key).await);
             assert!(matches!(again, LockError::NoResult { .. }), "{sql} {succeeds}: {again}");
-            assert!(locks.forget_result_in(&bank.pool_of(ROLE), &bank.key).await.unwrap());
+            assert_eq!(locks.forget_result_in(&bank.pool_of(ROLE), lockruntime::raw(&bank.key)).await.unwrap(), lockruntime::Forgotten::Deleted);
         }
         assert_eq!(bank.receipts().await.len(), 4);
     }
@@ -196,7 +196,7 @@ async fn removing_a_claim_that_was_rolled_back_leaves_an_ordinary_row() {
     let locks = bank.without_storage();
     begin!(tx, &bank.db);
     tx.run("SAVEPOINT before").await.unwrap();
-    let once = locks.lock(&bank.key).once(DAY);
+    let once = locks.lock(lockruntime::raw(&bank.key)).once(DAY);
     let Claimed::<i64>::New(claim) = once.claim_within(&mut tx).await.unwrap() else {
         panic!("it is stored")
     };
@@ -280,7 +280,7 @@ async fn a_late_claim_of_either_kind_outlasts_a_conflict_with_a_holder_without_o
         let holds = async {
             meeting.wait().await;
             begin!(other, &db);
-            let lock = locks.lock(&bank.key);
+            let lock = locks.lock(lockruntime::raw(&bank.key));
             lock.acquire_within(&mut other).await.unwrap();
             meeting.wait().await;
             let holder = format!(
@@ -319,7 +319,7 @@ on_each_driver! {
         async fn ends(bank: &Bank, tx: &mut Tx<'_>, other: &mut Tx<'_>) -> Result<i64, Failure> {
             tx.run("ROLLBACK").await?;
             let receipt = tx.book(&bank.key).await?;
-            bank.locks.lock(&bank.key).acquire_within(other).await?;
+            bank.locks.lock(lockruntime::raw(&bank.key)).acquire_within(other).await?;
             // last, because other tests write to the ledger too
             tx.run("SET lock_timeout = '10ms'").await?;
             Ok(receipt)

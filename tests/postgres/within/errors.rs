@@ -42,7 +42,7 @@ async fn a_code_says_whether_a_retry_can_help_and_what_to_do() {
             .lock("boleto:1")
             .acquire_within(Refusing(code, message));
         let error = refused.await.unwrap_err();
-        assert_eq!(error.is_retryable(), is_retryable, "{error}");
+        assert_eq!(error.is_safe_to_retry(), is_retryable, "{error}");
         assert!(format!("{error:#}").contains(advice), "{error}");
     }
 }
@@ -51,10 +51,10 @@ on_each_driver! {
     async fn a_connection_that_ends_during_the_work_is_a_rollback(bank: Bank) {
         let locks = bank.without_storage();
         begin!(tx, &bank.db);
-        let Claimed::New(claim) = locks.lock(&bank.key).once(DAY).claim_within(&mut tx).await.unwrap() else { panic!("it is stored") };
+        let Claimed::New(claim) = locks.lock(lockruntime::raw(&bank.key)).once(DAY).claim_within(&mut tx).await.unwrap() else { panic!("it is stored") };
         tx.run("SELECT pg_terminate_backend(pg_backend_pid())").await.unwrap_err();
         let error = claim.store(&mut tx, &1).await.unwrap_err();
-        assert!(error.is_rolled_back() && error.is_retryable(), "{error}");
+        assert!(error.is_rolled_back() && error.is_safe_to_retry(), "{error}");
     }
 }
 

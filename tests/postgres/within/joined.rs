@@ -110,10 +110,7 @@ async fn a_call_whose_turn_would_deadlock_is_refused_and_leaves_no_claim() {
             };
             let (first, second) = tokio::join!(cross(key, &*other), cross(&other, key));
             let (refused, error) = first.xor(second).expect("exactly one is refused");
-            assert_matches!(
-                error.downcast_ref(),
-                Some(LockError::InvalidKey { misused: true, .. })
-            );
+            assert_matches!(error.downcast_ref(), Some(LockError::Misuse { .. }));
             assert!(error.to_string().contains("lock both keys"), "{error}");
             assert_eq!(balance(tx).await, 1);
             call(refused).await.unwrap();

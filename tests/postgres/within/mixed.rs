@@ -2,6 +2,7 @@
 
 use lockruntime::transaction::{AsDatabase, Driver};
 use lockruntime::{LockError, LockManager, distributed_lock};
+use tests::lookups::Lookups;
 use tests::{logs, timing};
 use tests_postgres::{Any, Fault, ROLE, Tx};
 
@@ -24,11 +25,11 @@ on_each_driver! {
         let guard = bank.guard().await;
         let open = bank.open(&guard, ROLE).await;
         begin!(tx, &db);
-        assert!(locks.lock(&bank.key).try_acquire_within(&mut tx).await.unwrap_err().is_busy());
+        assert!(locks.lock(lockruntime::raw(&bank.key)).try_acquire_within(&mut tx).await.unwrap_err().is_busy());
         open.end().await.unwrap();
-        locks.lock(&bank.key).acquire_within(&mut tx).await.unwrap();
+        locks.lock(lockruntime::raw(&bank.key)).acquire_within(&mut tx).await.unwrap();
         let (others, patient) = (bank.forgetful(), bank.db.database().evict(false));
-        let call = others.lock(&bank.key).lease(timing::lease()).wait(timing::lease() / 2);
+        let call = others.lock(lockruntime::raw(&bank.key)).lease(timing::lease()).wait(timing::lease() / 2);
         let blocked = call.transaction(&patient, async |tx| tx.book(&bank.key).await).await;
         assert!(matches!(blocked, Err(LockError::WaitTimedOut { .. })), "{blocked:?}");
         commit(tx).await;
@@ -39,13 +40,13 @@ on_each_driver! {
         let locks = bank.without_storage();
         for (fault, sql) in [(Fault::ReplyLost, ""), (Fault::ReplyLost, "decline"), (Fault::RequestLost, "")] {
             let key = format!("{}-{fault:?}-{sql}", bank.key);
-            let (guard, (proxy, db)) = (bank.locks.lock(&key).acquire().await.unwrap(), bank.breaking(fault).await);
+            let (guard, (proxy, db)) = (bank.locks.lock(lockruntime::raw(&key)).acquire().await.unwrap(), bank.breaking(fault).await);
             proxy.hold(true);
             let (paid, ()) = tokio::join!(guard.transaction(&db, async |tx| tx.book(&key).await), async {
                 proxy.struck().await;
                 begin!(tx, &bank.db);
                 assert_eq!(pay(&locks, &mut tx, &key, sql).await.is_ok(), sql.is_empty());
-                locks.lock(&key).acquire_within(&mut tx).await.unwrap();
+                locks.lock(lockruntime::raw(&key)).acquire_within(&mut tx).await.unwrap();
                 commit(tx).await;
                 proxy.hold(false);
             });
@@ -123,7 +124,7 @@ async fn a_template_that_is_used_with_a_plain_lock_too_is_warned_of_once() {
     Any::commit(tx).await.unwrap();
     let error = lock_error(plain(&bank.without_storage(), 1).await);
     assert!(
-        format!("{error:#}").contains("has no backend") && !error.is_retryable(),
+        format!("{error:#}").contains("has no backend") && !error.is_safe_to_retry(),
         "{error}"
     );
 }
@@ -138,13 +139,13 @@ async fn an_effect_under_within_belongs_to_the_function_around_it() {
     let bank = Bank::new();
     let outer = bank
         .locks
-        .lock(&bank.key)
+        .lock(lockruntime::raw(&bank.key))
         .once(bank::DAY)
         .on_interrupted(lockruntime::OnInterrupted::Run)
-        .run(async {
+        .run(async || {
             begin!(tx, &bank.db);
             inner(&bank.locks, &mut tx, &bank.key).await
         });
     assert!(matches!(outer.await, Ok(Err(Failure::Declined))));
-    assert!(bank.locks.interrupted(&bank.key).await.unwrap().is_some());
+    assert!(bank.locks.mark_ttl(&bank.key).await.unwrap().is_some());
 }

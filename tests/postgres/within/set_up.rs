@@ -26,7 +26,7 @@ on_each_driver! {
         ).await;
         let (locks, owner) = (bank.without_storage(), bank.pool_of("postgres"));
         let error = lock_error(request(&locks, &bank.db, &bank.key).await);
-        assert!(format!("{error:#}").contains("migration 4") && !error.is_retryable(), "{error}");
+        assert!(format!("{error:#}").contains("migration 4") && !error.is_safe_to_retry(), "{error}");
         for (db, may) in [(&bank.db, false), (&owner, true), (&bank.db, true)] {
             begin!(tx, db);
             assert_eq!(within::migrate(&mut tx).await.is_ok(), may);
@@ -38,7 +38,7 @@ on_each_driver! {
     async fn a_read_only_transaction_is_refused(bank: Bank) {
         begin!(tx, &bank.db);
         tx.run("SET TRANSACTION READ ONLY").await.unwrap();
-        let error = bank.without_storage().lock(&bank.key).acquire_within(&mut tx).await.unwrap_err();
+        let error = bank.without_storage().lock(lockruntime::raw(&bank.key)).acquire_within(&mut tx).await.unwrap_err();
         assert!(format!("{error:#}").contains("isn't read-only"), "{error}");
     }
 
@@ -92,7 +92,7 @@ async fn with_each_setting_a_value_is_replayed_and_the_commit_stays_as_it_is() {
                 .unwrap();
             match (
                 locks
-                    .lock(&key)
+                    .lock(lockruntime::raw(&key))
                     .once(DAY)
                     .claim_within::<String, _>(&mut tx)
                     .await,
@@ -178,7 +178,7 @@ async fn advice_for_an_unknown_role_has_a_placeholder_and_no_name() {
 #[tokio::test]
 async fn an_option_that_needs_a_storage_is_refused() {
     let bank = Bank::new();
-    let request = bank.locks.lock(&bank.key);
+    let request = bank.locks.lock(lockruntime::raw(&bank.key));
     begin!(tx, &bank.db);
     for (request, option) in [
         (request.clone().lease(timing::lease()), "`lease`"),
@@ -186,11 +186,13 @@ async fn an_option_that_needs_a_storage_is_refused() {
         (request.clone().max_hold(DAY), "`max_hold`"),
     ] {
         let error = request.acquire_within(&mut tx).await.unwrap_err();
-        assert!(matches!(error, LockError::InvalidKey { misused: true, .. }));
+        assert!(matches!(error, LockError::Misuse { .. }));
         assert!(error.to_string().starts_with("invalid use of lock"));
         assert!(error.to_string().contains(option), "{error}");
     }
-    let refuses = request.once(DAY).on_interrupted(OnInterrupted::Refuse);
+    let refuses = request.once(DAY).on_interrupted(OnInterrupted::RefuseAfter(
+        lockruntime::EffectStart::AtStartEffect,
+    ));
     let error = refuses.claim_within::<(), _>(&mut tx).await.unwrap_err();
     assert!(error.to_string().contains("`on_interrupted`"), "{error}");
 }

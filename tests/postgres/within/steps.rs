@@ -85,7 +85,13 @@ async fn repair_if_blocked(Service { bank, locks, .. }: &Service, key: &str) {
     assert_eq!(booked(bank, key).await, before, "{key}");
     bank.sql(&format!("DELETE FROM ledger WHERE payment = '{key}'"))
         .await;
-    assert!(locks.forget_result_in(&bank.db, key).await.unwrap());
+    assert_eq!(
+        locks
+            .forget_result_in(&bank.db, lockruntime::raw(key))
+            .await
+            .unwrap(),
+        lockruntime::Forgotten::Deleted
+    );
 }
 
 const DROPS: Payment = |service, key, fault| caller(service, key, fault, AfterDrop::Drop).boxed();

@@ -46,7 +46,7 @@ everywhere! {
     async fn a_busy_key_leaves_the_transaction_usable_and_its_settings_alone(bank: Bank) {
         let (locks, db) = (bank.without_storage(), bank.pool_of(ROLE));
         begin!(holder, &db);
-        locks.lock(&bank.key).acquire_within(&mut holder).await.unwrap();
+        locks.lock(lockruntime::raw(&bank.key)).acquire_within(&mut holder).await.unwrap();
         begin!(tx, &bank.db);
         tx.run("SET LOCAL lock_timeout = '1h'").await.unwrap();
         let earlier = tx.book(&bank.key).await.unwrap();
@@ -81,7 +81,7 @@ on_each_driver! {
     async fn a_call_that_is_dropped_in_the_queue_leaves_no_claim(bank: Bank) {
         let (locks, db, is_waiting) = (bank.without_storage(), bank.pool_of(ROLE), is_waited_for(&bank, ""));
         begin!(holder, &db);
-        locks.lock(&bank.key).acquire_within(&mut holder).await.unwrap();
+        locks.lock(lockruntime::raw(&bank.key)).acquire_within(&mut holder).await.unwrap();
         begin!(tx, &bank.db);
         tokio::select! {
             paid = pay(&locks, &mut tx, &bank.key, "") => panic!("{paid:?}"),
@@ -97,16 +97,16 @@ on_each_driver! {
         let [a, b] = ["a", "b"].map(|name| format!("{}-{name}", bank.key));
         begin!(one, &bank.db);
         begin!(other, &db);
-        locks.lock(&a).acquire_within(&mut one).await.unwrap();
-        locks.lock(&b).acquire_within(&mut other).await.unwrap();
-        let both = tokio::join!(locks.lock(&b).acquire_within(&mut one), locks.lock(&a).acquire_within(&mut other));
+        locks.lock(lockruntime::raw(&a)).acquire_within(&mut one).await.unwrap();
+        locks.lock(lockruntime::raw(&b)).acquire_within(&mut other).await.unwrap();
+        let both = tokio::join!(locks.lock(lockruntime::raw(&b)).acquire_within(&mut one), locks.lock(lockruntime::raw(&a)).acquire_within(&mut other));
         let ((Ok(()), Err(error)) | (Err(error), Ok(()))) = both else { panic!("{both:?}") };
-        assert!(error.is_retryable() && !error.is_busy(), "{error}");
+        assert!(error.is_safe_to_retry() && !error.is_busy(), "{error}");
         let db = bank.pool_of(ROLE);
         begin!(third, &db);
         third.run("SET LOCAL statement_timeout = 100").await.unwrap();
-        let error = locks.lock(&a).acquire_within(&mut third).await.unwrap_err();
-        assert!(error.is_retryable() && !error.is_busy(), "{error}");
+        let error = locks.lock(lockruntime::raw(&a)).acquire_within(&mut third).await.unwrap_err();
+        assert!(error.is_safe_to_retry() && !error.is_busy(), "{error}");
     }
 }
 
@@ -116,7 +116,7 @@ async fn calls_get_a_key_in_the_order_of_their_arrival() {
     let (locks, db) = (bank.without_storage(), bank.pool(&bank.url(ROLE), 3));
     begin!(holder, &bank.db);
     locks
-        .lock(&bank.key)
+        .lock(lockruntime::raw(&bank.key))
         .acquire_within(&mut holder)
         .await
         .unwrap();
@@ -125,7 +125,11 @@ async fn calls_get_a_key_in_the_order_of_their_arrival() {
         let (locks, db, key) = (locks.clone(), db.clone(), bank.key.clone());
         calls.push(tokio::spawn(async move {
             begin!(tx, &db);
-            locks.lock(&key).acquire_within(&mut tx).await.unwrap();
+            locks
+                .lock(lockruntime::raw(&key))
+                .acquire_within(&mut tx)
+                .await
+                .unwrap();
             let receipt = tx.book(&key).await.unwrap();
             commit(tx).await;
             receipt
@@ -144,7 +148,7 @@ async fn without_wait_the_transactions_own_lock_timeout_limits_the_wait() {
     let (locks, db) = (bank.without_storage(), bank.pool_of(ROLE));
     begin!(holder, &db);
     locks
-        .lock(&bank.key)
+        .lock(lockruntime::raw(&bank.key))
         .acquire_within(&mut holder)
         .await
         .unwrap();
@@ -162,7 +166,7 @@ async fn several_keys_are_taken_in_one_order() {
     begin!(holder, &bank.db);
     let first = format!("{}:1", bank.key);
     locks
-        .lock(&first)
+        .lock(lockruntime::raw(&first))
         .acquire_within(&mut holder)
         .await
         .unwrap();
@@ -187,9 +191,13 @@ async fn a_call_that_misses_one_of_its_keys_keeps_none() {
     let (locks, db) = (bank.without_storage(), bank.pool_of(ROLE));
     let [a, b] = ["a", "b"].map(|name| format!("{}-{name}", bank.key));
     begin!(holder, &db);
-    locks.lock(&b).acquire_within(&mut holder).await.unwrap();
+    locks
+        .lock(lockruntime::raw(&b))
+        .acquire_within(&mut holder)
+        .await
+        .unwrap();
     begin!(tx, &bank.db);
-    let both = locks.lock_all([&*a, &*b]);
+    let both = locks.lock_all([&*a, &*b].map(lockruntime::raw));
     let rejected = both.clone().try_acquire_within(&mut tx).await;
     let waited = both
         .wait(timing::lease() / 20)
@@ -197,7 +205,7 @@ async fn a_call_that_misses_one_of_its_keys_keeps_none() {
         .await;
     assert!(rejected.unwrap_err().is_busy() && waited.unwrap_err().is_busy());
     locks
-        .lock(&a)
+        .lock(lockruntime::raw(&a))
         .try_acquire_within(&mut holder)
         .await
         .unwrap();

@@ -136,8 +136,12 @@ fn sentinel_url(address: &str) -> String {
 /// Whether a lock that the manager takes now is on this server.
 async fn locks_on(locks: &LockManager, server: &RedisServer) -> bool {
     let key = format!("boleto:where-{}", rand::random::<u64>());
-    let is_there = async { server.raw().has(&wire::record(&key)) };
-    locks.lock(&key).run(is_there).await.unwrap()
+    let is_there = async || server.raw().has(&wire::record(&key));
+    locks
+        .lock(lockruntime::raw(&key))
+        .run(is_there)
+        .await
+        .unwrap()
 }
 
 /// Closes the connections of all other clients.

@@ -166,7 +166,7 @@ async fn probe_from_another_runtime(locks: LockManager, other: Raw) {
     let probe = move || {
         let runtime = Builder::new_current_thread().enable_all().build().unwrap();
         runtime.block_on(timing::until_async("it has tried a script", async || {
-            locks.lock("boleto:probing").run(async {}).await.unwrap();
+            locks.lock("boleto:probing").run(async || {}).await.unwrap();
             other.calls("eval") > 0
         }));
     };
@@ -229,7 +229,7 @@ async fn a_payment_on_a_master_that_refuses_writes_is_listed_once_its_key_is_fre
     let payment = request
         .once(timing::timeout() * 10)
         .on_interrupted(lockruntime::OnInterrupted::Run)
-        .run(async {
+        .run(async || {
             let raw = server.raw();
             raw.run::<()>(&["CONFIG", "SET", "min-replicas-to-write", "1"]);
             assert!(list_marks().await.is_empty());

@@ -20,9 +20,9 @@ const SLOW: Duration = Duration::from_millis(5_050);
 async fn assert_connects(url: &str) {
     let locks = builder(url).build().unwrap();
     let first = locks.lock("boleto:slow").wait(Duration::from_secs(3));
-    let error = first.run(async {}).await.unwrap_err();
+    let error = first.run(async || {}).await.unwrap_err();
     assert!(format!("{error:#}").contains("DNS lookup of n"), "{error}");
-    locks.lock("boleto:slow").run(async {}).await.unwrap();
+    locks.lock("boleto:slow").run(async || {}).await.unwrap();
 }
 
 fn slow_site() -> Site {

@@ -211,7 +211,11 @@ async fn a_node_without_an_address_is_never_dialled() {
     let call = async || locks.lock("boleto:unaddressed").try_acquire().await;
     timing::until_async("it locks", async || call().await.is_ok()).await;
     // The list below only waits briefly for a first connection to the other node.
-    locks.lock("boleto:addressed").run(async {}).await.unwrap();
+    locks
+        .lock("boleto:addressed")
+        .run(async || {})
+        .await
+        .unwrap();
 
     drop(second);
     let _empty = site.start_with(3, Settings::default().cluster());

@@ -86,7 +86,7 @@ async fn the_inspection_ignores_another_service_and_finds_a_manager_without_a_ch
 
     let url = format!("{}&subscribe=no", site.url("redis"));
     let ours = builder(&url).build().unwrap();
-    ours.lock("plain").run(async {}).await.unwrap();
+    ours.lock("plain").run(async || {}).await.unwrap();
     assert_eq!(list_channels(&server), [""; 0]);
     assert_eq!(list_keys(&server).len(), 1);
 }

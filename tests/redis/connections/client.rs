@@ -99,7 +99,7 @@ async fn two_managers_of_one_server_are_rivals() {
     let [one, two] = [(), ()].map(|()| manager_builder(&server.url()).build().unwrap());
     let nested = one
         .lock("boleto:rivals")
-        .run(two.lock("boleto:rivals").try_acquire())
+        .run(|| two.lock("boleto:rivals").try_acquire())
         .await
         .unwrap();
     assert!(nested.is_err_and(|error| error.is_busy()));

@@ -151,7 +151,7 @@ async fn another_user_gets_new_connections() {
         .unwrap();
     let held = locks.lock("boleto:user").acquire().await.unwrap();
     timing::until_async("the runtime has a connection of its own", || async {
-        locks.lock("boleto:busy").run(async {}).await.unwrap();
+        locks.lock("boleto:busy").run(async || {}).await.unwrap();
         ids(&raw, "").len() == 2
     })
     .await;
@@ -204,7 +204,7 @@ async fn a_function_that_fails_or_hangs_is_a_temporary_error_that_names_it() {
         let call = locks.lock("boleto:none").wait(timing::millis(1_500));
         let error = call.acquire().await.unwrap_err();
         let message = format!("{error:#}");
-        assert!(error.is_retryable(), "{error:?}");
+        assert!(error.is_safe_to_retry(), "{error:?}");
         assert!(
             message.contains("credentials function") && message.contains(words),
             "{message}"
@@ -225,7 +225,7 @@ async fn a_call_waits_until_the_function_works() {
         }
     });
     let locks = builder.wait(timing::timeout()).build().unwrap();
-    locks.lock("boleto:late").run(async {}).await.unwrap();
+    locks.lock("boleto:late").run(async || {}).await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -269,7 +269,10 @@ async fn credentials_that_have_never_worked_are_a_permission_error() {
         .unwrap();
     let call = locks.lock("boleto:wrong").wait(timing::timeout());
     let error = call.acquire().await.unwrap_err();
-    assert!(matches!(error, LockError::Permission { .. }), "{error:?}");
+    assert!(
+        matches!(&error, LockError::Backend { source, .. } if source.kind() == lockruntime::BackendErrorKind::Permission),
+        "{error:?}"
+    );
     assert!(
         format!("{error:#}").contains("credentials function"),
         "{error}"

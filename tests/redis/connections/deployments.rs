@@ -31,7 +31,7 @@ async fn idle(protocol: u32, close: Option<Close>) {
     let url = server.url_at(&proxy.address());
     let locks = unhurried(&format!("{url}&protocol={protocol}"));
     let key = &*format!("boleto:dropped-connection-{protocol}-{}", close.is_some());
-    let first = locks.lock(key).acquire().await.unwrap();
+    let first = locks.lock(lockruntime::raw(key)).acquire().await.unwrap();
     first.release().await.unwrap();
     // so long that the runtime stops using its own connection
     let idle = Duration::from_millis(1_100);
@@ -39,10 +39,10 @@ async fn idle(protocol: u32, close: Option<Close>) {
         timing::pass(idle).await;
         proxy.forget(close);
         let guard = match mode {
-            "queue" => locks.lock(key).acquire().await,
-            "reject" => locks.lock(key).try_acquire().await,
+            "queue" => locks.lock(lockruntime::raw(key)).acquire().await,
+            "reject" => locks.lock(lockruntime::raw(key)).try_acquire().await,
             _ => {
-                let skipped = locks.lock(key).acquire_or_skip().await;
+                let skipped = locks.lock(lockruntime::raw(key)).acquire_or_skip().await;
                 skipped.map(|guard| guard.expect("nobody else has it"))
             }
         };
@@ -67,10 +67,14 @@ async fn a_call_replaces_a_connection_that_was_dropped_right_after_a_reply() {
     let proxy = Proxy::before(&server.address());
     let locks = unhurried(&server.url_at(&proxy.address()));
     let key = "boleto:dropped-connection-used";
-    let first = locks.lock(key).acquire().await.unwrap();
+    let first = locks.lock(lockruntime::raw(key)).acquire().await.unwrap();
     first.release().await.unwrap();
     proxy.forget(None);
-    let second = locks.lock(key).try_acquire().await.unwrap();
+    let second = locks
+        .lock(lockruntime::raw(key))
+        .try_acquire()
+        .await
+        .unwrap();
     second.release().await.unwrap();
     tidy::end(&server, key, timing::lease(), 0).await;
 }
@@ -82,12 +86,12 @@ async fn one_snapshot_replaces_an_idle_connection() {
     let proxy = Proxy::before(&server.address());
     let locks = as_users_have_it(&server.url_at(&proxy.address()));
     let key = "boleto:dropped-connection-snapshot";
-    locks.snapshot(key).await.unwrap();
+    locks.snapshot(lockruntime::raw(key)).await.unwrap();
     // a connection is idle after a second; after a slow connect, the manager sends one more request in that second
     timing::pass(Duration::from_millis(2_200)).await;
     proxy.forget(None);
-    drop(locks.snapshot(key).await);
-    locks.snapshot(key).await.unwrap();
+    drop(locks.snapshot(lockruntime::raw(key)).await);
+    locks.snapshot(lockruntime::raw(key)).await.unwrap();
 }
 
 /// A proxy may take long for `INFO`, which the manager sends on each new connection. That must not replace the connection.
@@ -127,7 +131,7 @@ async fn calls_follow_a_name_that_moves_to_another_master() {
             .await
             .unwrap();
         for _ in 0..5 {
-            let guard = locks.lock(key).acquire().await.unwrap();
+            let guard = locks.lock(lockruntime::raw(key)).acquire().await.unwrap();
             guard.release().await.unwrap();
         }
         timing::until("the replica has it", timing::timeout(), || {
@@ -139,9 +143,17 @@ async fn calls_follow_a_name_that_moves_to_another_master() {
         follow(&servers[1], None);
         follow(&servers[0], Some(&servers[1]));
         proxy.lead_to(&servers[1].address());
-        let guard = locks.lock(key).try_acquire().await.unwrap();
+        let guard = locks
+            .lock(lockruntime::raw(key))
+            .try_acquire()
+            .await
+            .unwrap();
         guard.release().await.unwrap();
-        let queued = locks.lock(key).wait(timing::timeout()).acquire().await;
+        let queued = locks
+            .lock(lockruntime::raw(key))
+            .wait(timing::timeout())
+            .acquire()
+            .await;
         queued.unwrap().release().await.unwrap();
         held.release().await.unwrap();
         servers.swap(0, 1);
@@ -160,12 +172,22 @@ async fn passes(
     let key = &*format!("boleto:refusal-passes-{what}");
     begin(&raw);
     let locks = server.manager_builder().build().unwrap();
-    let rejected = locks.lock(key).try_acquire().await.unwrap_err();
-    assert!(rejected.is_retryable(), "{what}: {rejected:?}");
+    let rejected = locks
+        .lock(lockruntime::raw(key))
+        .try_acquire()
+        .await
+        .unwrap_err();
+    assert!(rejected.is_safe_to_retry(), "{what}: {rejected:?}");
     let waiting = {
         let (locks, key) = (locks.clone(), key.to_owned());
         let limit = timing::timeout();
-        tokio::spawn(async move { locks.lock(&key).wait(limit).acquire().await })
+        tokio::spawn(async move {
+            locks
+                .lock(lockruntime::raw(&key))
+                .wait(limit)
+                .acquire()
+                .await
+        })
     };
     timing::pass(timing::lease() / 2).await;
     assert!(!waiting.is_finished(), "{what}: {:?}", waiting.await);
@@ -229,7 +251,7 @@ async fn a_call_waits_while_the_server_has_no_free_client() {
             .unwrap_err();
         let message = format!("{refused:#}");
         assert!(
-            refused.is_retryable() && (over_tls || message.contains("maxclients")),
+            refused.is_safe_to_retry() && (over_tls || message.contains("maxclients")),
             "{message}"
         );
         let waiting = {
@@ -299,9 +321,13 @@ async fn locks_work_with_long_round_trips() {
             let locks = as_users_have_it(&server.url_at(&proxy.address()));
             let key = &*format!("boleto:round-trip-{trip}");
             let wait = timing::timeout();
-            let lock = || locks.lock(key).lease(Duration::from_millis(lease));
+            let lock = || {
+                locks
+                    .lock(lockruntime::raw(key))
+                    .lease(Duration::from_millis(lease))
+            };
             for _ in 0..2 {
-                let ran = lock().wait(wait).run(async { "ran" }).await;
+                let ran = lock().wait(wait).run(async || "ran").await;
                 assert_eq!(
                     ran.unwrap_or_else(|error| panic!("{trip} ms: {error}")),
                     "ran"
@@ -327,8 +353,15 @@ async fn a_lease_too_short_for_the_round_trip_is_an_error() {
     let proxy = Proxy::before(&server.address());
     proxy.delay(Duration::from_millis(160));
     let locks = as_users_have_it(&server.url_at(&proxy.address()));
-    locks.lock(key).run(async {}).await.unwrap();
-    let call = locks.lock(key).lease(Duration::from_millis(400)).acquire();
+    locks
+        .lock(lockruntime::raw(key))
+        .run(async || {})
+        .await
+        .unwrap();
+    let call = locks
+        .lock(lockruntime::raw(key))
+        .lease(Duration::from_millis(400))
+        .acquire();
     let error = timing::soon("the call ends", call).await.unwrap_err();
     assert!(format!("{error:#}").contains("lease of 400 ms"), "{error}");
     tidy::end(&server, key, timing::timeout(), 0).await;
@@ -342,8 +375,11 @@ async fn heartbeats_wait_for_long_round_trips() {
     proxy.delay(Duration::from_millis(350));
     let near = as_users_have_it(&server.url());
     let far = as_users_have_it(&server.url_at(&proxy.address()));
-    far.lock(key).run(async {}).await.unwrap();
-    let holder = near.lock(key).acquire().await.unwrap();
+    far.lock(lockruntime::raw(key))
+        .run(async || {})
+        .await
+        .unwrap();
+    let holder = near.lock(lockruntime::raw(key)).acquire().await.unwrap();
     let monitor = server.monitor();
     let start = monitor.mark();
     let check = async {
@@ -355,7 +391,9 @@ async fn heartbeats_wait_for_long_round_trips() {
         assert_eq!(count("hset"), 1, "the ticket joined again");
         holder.release().await.unwrap();
     };
-    tokio::join!(far.lock(key).run(async {}), check).0.unwrap();
+    tokio::join!(far.lock(lockruntime::raw(key)).run(async || {}), check)
+        .0
+        .unwrap();
     tidy::end(&server, key, timing::lease(), 0).await;
 }
 

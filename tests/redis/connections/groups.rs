@@ -36,18 +36,25 @@ impl Crowd {
         let warm = async {
             self.is_direct.store(false, Ordering::Relaxed);
             while !self.is_direct.load(Ordering::Relaxed) {
-                self.locks.lock("warm").run(async {}).await.unwrap();
+                self.locks.lock("warm").run(async || {}).await.unwrap();
             }
         };
         timing::soon("the runtime has a connection", warm).await;
-        let first = ["first", "second"].map(|key| self.locks.lock(key).run(async {}));
+        let first =
+            ["first", "second"].map(|key| self.locks.lock(lockruntime::raw(key)).run(async || {}));
         let (_, outcomes) =
             tokio::join!(biased; join_all(first), join_all(keys.iter().map(|key| call(key))));
         outcomes
     }
 
     async fn acquire(&self, keys: &[&str]) -> Vec<LockGuard> {
-        let acquire = async |key: &str| self.locks.lock(key).acquire().await.unwrap();
+        let acquire = async |key: &str| {
+            self.locks
+                .lock(lockruntime::raw(key))
+                .acquire()
+                .await
+                .unwrap()
+        };
         self.together(keys, acquire).await
     }
 
@@ -121,7 +128,7 @@ async fn each_request_of_a_group_has_its_own_outcome() {
         &format!("{}:n", wire::queue("ahead")),
         "4000000000000000",
     ]);
-    let call = async |key: &str| crowd.locks.lock(key).try_acquire().await;
+    let call = async |key: &str| crowd.locks.lock(lockruntime::raw(key)).try_acquire().await;
     // without a busy lock, the group only finds out on its way that a request isn't the usual one
     for (keys, expected) in [
         (
@@ -165,7 +172,14 @@ async fn calls_of_a_group_for_one_key_take_turns_with_growing_tokens() {
         tokio::task::yield_now().await;
         assert_eq!(turns.lock().unwrap().last(), Some(&token), "two at once");
     };
-    let call = async |key: &str| crowd.locks.lock(key).run(turn()).await.unwrap();
+    let call = async |key: &str| {
+        crowd
+            .locks
+            .lock(lockruntime::raw(key))
+            .run(|| turn())
+            .await
+            .unwrap()
+    };
     crowd.together(&["one"; 40], call).await;
     let turns = turns.into_inner().unwrap();
     assert!(
@@ -264,7 +278,7 @@ async fn a_counter_lasts_as_long_as_the_url_says() {
         .locks
         .lock("shared")
         .read()
-        .run(async {})
+        .run(async || {})
         .await
         .unwrap();
     for key in ["warm", "f", "shared"] {

@@ -128,5 +128,8 @@ async fn a_wrong_password_on_a_quorum_is_named() {
     let masters = Masters::with(settings).as_user(":wrong@");
     let refused = masters.manager().lock("boleto:1").try_acquire().await;
     let error = refused.unwrap_err();
-    assert!(matches!(error, LockError::Permission { .. }), "{error:?}");
+    assert!(
+        matches!(&error, LockError::Backend { source, .. } if source.kind() == lockruntime::BackendErrorKind::Permission),
+        "{error:?}"
+    );
 }

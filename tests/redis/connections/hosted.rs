@@ -16,13 +16,15 @@ async fn on_a_sharded_service_a_process_that_waits_for_several_keys_keeps_its_pl
     let keys = ["a", "b", "c", "d", "e", "f"].map(|name| format!("boleto:shard-{name}"));
     let mut held = Vec::new();
     for key in &keys {
-        let lock = holder.lock(key).lease(timing::long_lease());
+        let lock = holder
+            .lock(lockruntime::raw(key))
+            .lease(timing::long_lease());
         held.push(lock.wait(timing::timeout()).acquire().await.unwrap());
     }
     // together, because heartbeats that are due at the same time share a request
     let waiting = keys.clone().map(|key| {
         let locks = locks.clone();
-        tokio::spawn(async move { locks.lock(&key).run(async {}).await })
+        tokio::spawn(async move { locks.lock(lockruntime::raw(&key)).run(async || {}).await })
     });
     for key in &keys {
         until_waiting(&server, key, 1).await;
@@ -148,7 +150,7 @@ async fn a_server_that_refuses_writes_is_logged_once_and_again_when_it_takes_the
         waiting
             .lock("boleto:refused")
             .wait(timing::timeout())
-            .run(async {})
+            .run(async || {})
             .await
     });
     timing::until("it is logged", timing::timeout(), || {
@@ -193,10 +195,10 @@ async fn many_large_results_at_once_stay_within_the_output_buffer() {
     let call = async |number: u32, size: usize| {
         let key = format!("boleto:large-{number}");
         let once = locks
-            .lock(&key)
+            .lock(lockruntime::raw(&key))
             .once(timing::long_lease() * 10)
             .on_interrupted(lockruntime::OnInterrupted::Run);
-        once.run(async { Ok::<_, ()>("x".repeat(size)) })
+        once.run(async || Ok::<_, ()>("x".repeat(size)))
             .await
             .unwrap()
             .unwrap()

@@ -22,15 +22,20 @@ async fn a_dropped_manager_closes_its_connections_however_its_calls_ended() {
         let locks = locks.clone();
         calls.spawn(async move {
             let key = format!("boleto:forgotten-{}", number % 20);
-            let lock = locks.lock(&key).lease(timing::long_lease());
+            let lock = locks
+                .lock(lockruntime::raw(&key))
+                .lease(timing::long_lease());
             match number % 4 {
                 0 => drop(lock.try_acquire().await),
                 1 => drop(lock.wait(timing::millis(2)).acquire().await),
                 2 => {
-                    let cancelled = lock.run(timing::pass(timing::tick()));
+                    let cancelled = lock.run(|| timing::pass(timing::tick()));
                     drop(tokio::time::timeout(timing::millis(number % 8), cancelled).await);
                 }
-                _ => lock.run(timing::pass(timing::micros(100))).await.unwrap(),
+                _ => lock
+                    .run(|| timing::pass(timing::micros(100)))
+                    .await
+                    .unwrap(),
             }
         });
     }
@@ -55,9 +60,15 @@ async fn without_direct_a_manager_has_one_connection() {
     let turns = async {
         for number in 0..100 {
             let key = format!("boleto:many-{number}");
-            guards.push(locks.lock(&key).acquire().await.unwrap());
+            guards.push(locks.lock(lockruntime::raw(&key)).acquire().await.unwrap());
             let locks = locks.clone();
-            waiting.spawn(async move { locks.lock(&key).run(async {}).await.unwrap() });
+            waiting.spawn(async move {
+                locks
+                    .lock(lockruntime::raw(&key))
+                    .run(async || {})
+                    .await
+                    .unwrap()
+            });
         }
     };
     timing::soon("all locks are held", turns).await;

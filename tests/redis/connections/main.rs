@@ -43,7 +43,7 @@ async fn contend(managers: [&LockManager; 2], key: &str) {
         let (inside, count, key) = (Arc::clone(&inside), Arc::clone(&count), key.to_owned());
         callers.spawn(async move {
             for round in 0..ROUNDS {
-                let body = async {
+                let body = async || {
                     assert!(!inside.swap(true, Ordering::SeqCst), "two bodies at once");
                     let long = caller == 0 && round == 0;
                     timing::pass(if long {
@@ -55,7 +55,7 @@ async fn contend(managers: [&LockManager; 2], key: &str) {
                     inside.store(false, Ordering::SeqCst);
                     count.fetch_add(1, Ordering::SeqCst);
                 };
-                let lock = locks.lock(&key).wait(timing::timeout());
+                let lock = locks.lock(lockruntime::raw(&key)).wait(timing::timeout());
                 lock.run(body).await.unwrap();
             }
         });

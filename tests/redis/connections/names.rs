@@ -39,7 +39,7 @@ async fn contend(managers: &[LockManager], key: &'static str) {
         callers.spawn(async move {
             for _ in 0..5 {
                 let body = timing::pass(timing::micros(500));
-                locks.lock(key).run(body).await.unwrap();
+                locks.lock(key).run(|| body).await.unwrap();
             }
         });
     }
@@ -121,7 +121,7 @@ async fn rights_to_one_application_are_none_to_another() {
         .await
         .unwrap_err();
     assert!(
-        matches!(error, lockruntime::LockError::Permission { .. }),
+        matches!(&error, lockruntime::LockError::Backend { source, .. } if source.kind() == lockruntime::BackendErrorKind::Permission),
         "{error:?}"
     );
     assert!(

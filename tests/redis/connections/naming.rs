@@ -4,9 +4,9 @@ use std::process::Command;
 use std::sync::Arc;
 
 use lockruntime::backend::{
-    AcquireReply, AcquireRequest, Backend, BackendError, BoxFuture, Capabilities, HeartbeatReply,
-    HeartbeatRequest, Notifier, ReleaseRequest, Released, RenewRequest, Renewed, Replies, Snapshot,
-    WithdrawRequest, Withdrawn,
+    AcquireReply, AcquireRequest, Backend, BackendError, BoxFuture, Capabilities, Entry,
+    HeartbeatReply, HeartbeatRequest, Notifier, ReleaseRequest, Released, RenewRequest, Renewed,
+    Replaced, Replacement, Replies, Snapshot, WithdrawRequest, Withdrawn,
 };
 use lockruntime::{LockManager, LockManagerBuilder, backend_from_url};
 use tests::RedisServer;
@@ -92,6 +92,18 @@ impl Backend for Wrapper {
         self.0.withdraw(request)
     }
 
+    fn read_result(&self, record: &str) -> BoxFuture<Result<Option<Entry>, BackendError>> {
+        self.0.read_result(record)
+    }
+
+    fn replace_result(
+        &self,
+        record: &str,
+        replacement: Replacement,
+    ) -> BoxFuture<Result<Replaced, BackendError>> {
+        self.0.replace_result(record, replacement)
+    }
+
     fn snapshot(&self, record: &str) -> BoxFuture<Result<Snapshot, BackendError>> {
         self.0.snapshot(record)
     }
@@ -114,11 +126,18 @@ async fn a_wrapper_with_marks_is_told_which_method_it_must_forward() {
         .environment(tests::wire::ENVIRONMENT);
     let locks = builder.wait(tests::timing::long_wait()).build().unwrap();
     let once = locks.lock("unforwarded").once(std::time::Duration::MAX);
-    let payment = once.on_interrupted(lockruntime::OnInterrupted::Refuse);
-    let refused = payment.run(async { Ok::<_, ()>(1) }).await.unwrap_err();
+    let payment = once.on_interrupted(lockruntime::OnInterrupted::RefuseAfter(
+        lockruntime::EffectStart::AtStartEffect,
+    ));
+    let refused = payment.run(async || Ok::<_, ()>(1)).await.unwrap_err();
     assert!(format!("{refused:#}").contains("Backend::check_durability"));
-    let unread = locks.interrupted("unforwarded").await.unwrap_err();
+    let cancellation = locks
+        .lock("unforwarded")
+        .on_mark(lockruntime::OnMark::Refuse);
+    let unread = cancellation.acquire().await.unwrap_err();
     assert!(format!("{unread:#}").contains("Backend::mark"));
+    let kept = locks.forget_result("unforwarded").await.unwrap_err();
+    assert!(format!("{kept:#}").contains("Backend::result"));
 }
 
 #[test]

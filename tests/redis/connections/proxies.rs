@@ -134,7 +134,12 @@ async fn a_message_that_a_proxy_loses_costs_no_call_and_no_lock() {
                 let calls = (0..4).map(async |number: u32| {
                     for round in 0..3 {
                         let key = format!("boleto:step-{verb:?}-{loses_reply}-{number}-{round}");
-                        locks.lock(&key).wait(wait).run(async {}).await.unwrap();
+                        locks
+                            .lock(lockruntime::raw(&key))
+                            .wait(wait)
+                            .run(async || {})
+                            .await
+                            .unwrap();
                         timing::soon("a renewal", held.extend(lease)).await.unwrap();
                     }
                 });
@@ -160,10 +165,14 @@ async fn a_call_never_takes_the_lock_of_another_call_for_its_own() {
     let mut lost = proxy.swallow_reply(move |request| request.has(&record), None);
     let second = async {
         lost.sprung().await;
-        locks.lock(free).wait(timing::timeout()).run(async {}).await
+        locks
+            .lock(free)
+            .wait(timing::timeout())
+            .run(async || {})
+            .await
     };
     let (first, second) = tokio::join!(locks.lock(taken).try_acquire(), second);
-    assert!(first.unwrap_err().is_retryable());
+    assert!(first.unwrap_err().is_safe_to_retry());
     second.unwrap();
 }
 

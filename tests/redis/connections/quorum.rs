@@ -58,7 +58,7 @@ async fn a_new_quorum_works_although_its_majority_is_slow_at_the_first_call() {
         timing::pass(SLOW).await;
         masters.proxies.iter().for_each(Proxy::heal);
     };
-    tokio::join!(first.run(async {}), heal).0.unwrap();
+    tokio::join!(first.run(async || {}), heal).0.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -72,7 +72,7 @@ async fn a_call_that_reaches_a_minority_of_a_new_quorum_blocks_nobody() {
     let near = masters.manager();
     near.lock("boleto:minority")
         .wait(timing::timeout())
-        .run(async {})
+        .run(async || {})
         .await
         .unwrap();
 }
@@ -195,7 +195,7 @@ async fn a_rolling_restart_that_follows_doctor_fails_no_call() {
     pay().await;
     assert!(tokens.is_sorted_by(|a, b| a < b), "{tokens:?}");
     let idle = managers[1].lock("boleto:rolling").wait(timing::timeout());
-    idle.run(async {}).await.unwrap();
+    idle.run(async || {}).await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread")]

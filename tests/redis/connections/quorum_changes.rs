@@ -171,7 +171,7 @@ async fn one_redis_joins_a_quorum_with_another_database() {
         async |locks: &LockManager| locks.lock(KEY).try_acquire().await.unwrap_err().is_busy();
     let long = timing::long_lease();
     let _old_lock = old.lock(KEY).lease(long).acquire().await.unwrap();
-    new.lock(KEY).run(async {}).await.unwrap();
+    new.lock(KEY).run(async || {}).await.unwrap();
     let is_sound = async || new.health().await.is_ok_and(|health| health.is_sound());
     timing::until_async("all masters count", is_sound).await;
 

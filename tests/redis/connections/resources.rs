@@ -51,12 +51,12 @@ async fn cancelled_calls_leave_no_subscription_or_connection() {
                 let lock = locks.lock("boleto:no-leak");
                 let body = timing::pass(timing::micros(200));
                 match (caller + round) % 10 {
-                    0..3 => drop(lock.wait(timing::millis(3)).run(body).await),
+                    0..3 => drop(lock.wait(timing::millis(3)).run(|| body).await),
                     3..6 => {
                         let given_up = timing::millis(u64::try_from(round % 7).unwrap());
-                        drop(tokio::time::timeout(given_up, lock.run(body)).await);
+                        drop(tokio::time::timeout(given_up, lock.run(|| body)).await);
                     }
-                    _ => lock.run(body).await.unwrap(),
+                    _ => lock.run(|| body).await.unwrap(),
                 }
             }
         });
@@ -93,14 +93,18 @@ async fn hundreds_of_waiters_share_their_connections() {
     let mut guards = Vec::new();
     for number in 0..waiters {
         let key = format!("boleto:few-connections-{number}");
-        guards.push(holder.lock(&key).acquire().await.unwrap());
+        guards.push(holder.lock(lockruntime::raw(&key)).acquire().await.unwrap());
     }
     let mut waiting = JoinSet::new();
     for number in 0..waiters {
         let waiter = waiter.clone();
         waiting.spawn(async move {
             let key = format!("boleto:few-connections-{number}");
-            waiter.lock(&key).run(async {}).await.unwrap();
+            waiter
+                .lock(lockruntime::raw(&key))
+                .run(async || {})
+                .await
+                .unwrap();
         });
     }
     timing::until("all of them queue", timing::timeout(), || {

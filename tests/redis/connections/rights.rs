@@ -67,11 +67,11 @@ async fn a_user_that_cannot_release_gets_no_lock() {
     server.raw().run::<()>(&["ACL", "SETUSER", "locks", "-del"]);
     let locks = patient(manager_builder(&url(&server))).build().unwrap();
     let mut has_run = false;
-    let call = locks.lock("boleto:no-del").run(async { has_run = true });
+    let call = locks.lock("boleto:no-del").run(async || has_run = true);
     let outcome = timing::soon("the call returns", call).await;
     assert!(!has_run, "it ran under a lock that it can't release");
     assert!(
-        matches!(outcome, Err(LockError::Permission { .. })),
+        matches!(&outcome, Err(LockError::Backend { source, .. }) if source.kind() == lockruntime::BackendErrorKind::Permission),
         "{outcome:?}"
     );
     assert_eq!(tidy::left_behind(&server.raw()), Vec::<String>::new());
@@ -119,17 +119,17 @@ async fn missing(server: &RedisServer, right: &str) {
             "reject" => lock.try_acquire().await.map(drop).unwrap_err(),
             _ => {
                 let body = async { panic!("a body ran without {right}") };
-                let run = lock.run::<_>(async {
+                let run = lock.run::<_>(async || {
                     let () = body.await;
                 });
                 timing::soon("it gives up", run).await.unwrap_err()
             }
         };
         assert!(
-            matches!(error, LockError::Permission { .. }),
+            matches!(&error, LockError::Backend { source, .. } if source.kind() == lockruntime::BackendErrorKind::Permission),
             "{right}: {error:?}"
         );
-        assert!(!error.is_retryable());
+        assert!(!error.is_safe_to_retry());
         let message = format!("{error:#}");
         let named = message
             .split("lacks the ACL permissions ")
@@ -161,7 +161,7 @@ async fn a_right_that_is_granted_later_is_enough() {
         loop {
             match locks.lock("boleto:later").try_acquire().await {
                 Ok(guard) => return guard.release().await.unwrap(),
-                Err(error) => assert!(matches!(error, LockError::Permission { .. }), "{error}"),
+                Err(error) => assert!(matches!(&error, LockError::Backend { source, .. } if source.kind() == lockruntime::BackendErrorKind::Permission), "{error}"),
             }
         }
     })

@@ -89,7 +89,7 @@ async fn refused(locks: &LockManager, words: &str) {
             message.contains("TLS") && message.contains(words),
             "{message}"
         );
-        assert!(!error.is_busy() && !error.is_retryable());
+        assert!(!error.is_busy() && !error.is_safe_to_retry());
     }
 }
 
@@ -252,7 +252,7 @@ async fn certificate_files_are_read_anew() {
     let reconnect = async || {
         raw.run::<()>(&["CLIENT", "KILL", "SKIPME", "yes"]);
         let other = locks.lock("boleto:tls-other").wait(timing::timeout());
-        other.run(async {}).await.unwrap();
+        other.run(async || {}).await.unwrap();
     };
     // the new certificate doesn't fit the old key, so the old pair stays in use
     install(&new, "client.pem");
@@ -274,7 +274,7 @@ async fn pem_from_an_environment_variable_works() {
         let builder = builder.tls(tls.client(text("client.pem"), text("client.key")));
         let locks = builder.build().unwrap();
         let call = locks.lock("boleto:pem").wait(timing::timeout());
-        call.run(async {}).await.unwrap();
+        call.run(async || {}).await.unwrap();
     }
     // what is cut off is refused in words, without its bytes
     let cut = |name| certificates.text(name)[..100].to_owned();
@@ -303,7 +303,7 @@ async fn servers_that_announce_addresses_are_checked_against_the_name_in_the_url
     };
     let named = manager("localhost");
     let call = named.lock("boleto:by-name").wait(timing::timeout());
-    call.run(async {}).await.unwrap();
+    call.run(async || {}).await.unwrap();
     let unnamed = manager("127.0.0.1");
     let call = unnamed.lock("boleto:by-name").wait(timing::timeout());
     let error = call.acquire().await.unwrap_err();

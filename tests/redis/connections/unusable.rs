@@ -49,7 +49,7 @@ async fn an_unreachable_server() {
             panic!("{error:?}")
         };
         assert_eq!(source.kind(), BackendErrorKind::Unreachable, "{error}");
-        assert!(error.is_retryable());
+        assert!(error.is_safe_to_retry());
         assert_mentions(&error, &[&address]);
         assert!(!format!("{error:#}").contains("proxy"), "{error}");
     }
@@ -90,8 +90,11 @@ async fn a_wrong_password() {
             .build()
             .unwrap();
         for error in refused(&manager, "password").await {
-            assert!(matches!(error, LockError::Permission { .. }), "{error:?}");
-            assert!(!error.is_retryable());
+            assert!(
+                matches!(&error, LockError::Backend { source, .. } if source.kind() == lockruntime::BackendErrorKind::Permission),
+                "{error:?}"
+            );
+            assert!(!error.is_safe_to_retry());
             assert_mentions(&error, &[&server.address(), "authentication failed"]);
             assert!(
                 !format!("{error:#}").contains("wrong") || credentials != ":wrong@",
@@ -129,7 +132,7 @@ async fn a_foreign_value_at_our_key() {
                 panic!("{error:?}")
             };
             assert_eq!(source.kind(), BackendErrorKind::Foreign, "{error}");
-            assert!(!error.is_retryable());
+            assert!(!error.is_safe_to_retry());
             assert_mentions(&error, &[&server.address(), "boleto:foreign", "delete"]);
         }
         assert_eq!(raw.run::<Vec<u8>>(&["DUMP", &record]), before);

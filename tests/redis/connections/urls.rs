@@ -43,7 +43,7 @@ async fn a_user_without_a_password_is_that_user() {
             lock_url("open@", &server.address())
         );
         let locks = manager_builder(&url).build().unwrap();
-        locks.lock("boleto:open").run(async {}).await.unwrap();
+        locks.lock("boleto:open").run(async || {}).await.unwrap();
     }
 }
 

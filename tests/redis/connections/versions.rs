@@ -49,7 +49,15 @@ impl Scene {
 
     async fn until_waiting(&self, key: &str, count: usize) {
         timing::soon("the tickets stand in the queue", async {
-            while self.older.snapshot(key).await.unwrap().waiting.len() != count {
+            while self
+                .older
+                .snapshot(lockruntime::raw(key))
+                .await
+                .unwrap()
+                .waiting
+                .len()
+                != count
+            {
                 timing::pass(timing::tick()).await;
             }
         })
@@ -65,7 +73,7 @@ async fn a_newer_holder_is_respected_and_shown() {
     let key = "boleto:newer-holder";
     let guard = scene
         .newer
-        .lock(key)
+        .lock(lockruntime::raw(key))
         .name_of(&name())
         .acquire()
         .await
@@ -75,14 +83,25 @@ async fn a_newer_holder_is_respected_and_shown() {
         written.contains(NEWER_VERSION) && written.contains(r#""shard":{"zone":[1,2]}"#),
         "{written}"
     );
-    let busy = scene.older.lock(key).try_acquire().await.unwrap_err();
+    let busy = scene
+        .older
+        .lock(lockruntime::raw(key))
+        .try_acquire()
+        .await
+        .unwrap_err();
     assert!(busy.is_busy(), "{busy}");
-    let held = scene.older.snapshot(key).await.unwrap().held.unwrap();
+    let held = scene
+        .older
+        .snapshot(lockruntime::raw(key))
+        .await
+        .unwrap()
+        .held
+        .unwrap();
     assert_eq!((held.version, held.token), (7, guard.fencing_token()));
     assert_eq!(held.holder.unwrap().name_of, "pay");
     let timed_out = scene
         .older
-        .lock(key)
+        .lock(lockruntime::raw(key))
         .wait(timing::lease() * 3 / 2)
         .acquire()
         .await
@@ -95,7 +114,7 @@ async fn a_newer_holder_is_respected_and_shown() {
     );
     let next = {
         let older = scene.older.clone();
-        tokio::spawn(async move { older.lock(key).acquire().await })
+        tokio::spawn(async move { older.lock(lockruntime::raw(key)).acquire().await })
     };
     scene.until_waiting(key, 1).await;
     guard.release().await.unwrap();
@@ -106,7 +125,7 @@ async fn a_newer_holder_is_respected_and_shown() {
     assert_eq!(
         scene
             .newer
-            .snapshot(key)
+            .snapshot(lockruntime::raw(key))
             .await
             .unwrap()
             .held
@@ -123,16 +142,27 @@ async fn a_newer_holder_is_respected_and_shown() {
 async fn a_newer_waiter_is_given_its_own_record() {
     let scene = Scene::start();
     let key = "boleto:newer-waiter";
-    let guard = scene.older.lock(key).acquire().await.unwrap();
+    let guard = scene
+        .older
+        .lock(lockruntime::raw(key))
+        .acquire()
+        .await
+        .unwrap();
     let newer = {
         let newer = scene.newer.clone();
-        tokio::spawn(async move { newer.lock(key).name_of(&name()).acquire().await })
+        tokio::spawn(async move {
+            newer
+                .lock(lockruntime::raw(key))
+                .name_of(&name())
+                .acquire()
+                .await
+        })
     };
     scene.until_waiting(key, 1).await;
     // an older waiter that times out doesn't affect the newer waiter ahead of it
     let timed_out = scene
         .older
-        .lock(key)
+        .lock(lockruntime::raw(key))
         .wait(timing::millis(50))
         .acquire()
         .await;
@@ -159,7 +189,7 @@ async fn a_newer_record_is_never_deleted() {
     let key = "boleto:newer-dead";
     let guard = scene
         .newer
-        .lock(key)
+        .lock(lockruntime::raw(key))
         .name_of(&name())
         .acquire()
         .await
@@ -174,7 +204,11 @@ async fn a_newer_record_is_never_deleted() {
     let millis = lease.as_millis().to_string();
     raw.run::<()>(&["SET", &wire::record(key), &written, "PX", &millis]);
     let start = Instant::now();
-    let entered = timing::soon("the lease ends", scene.older.lock(key).acquire()).await;
+    let entered = timing::soon(
+        "the lease ends",
+        scene.older.lock(lockruntime::raw(key)).acquire(),
+    )
+    .await;
     assert!(
         start.elapsed() >= lease - timing::tick(),
         "{:?}",

@@ -47,7 +47,7 @@ async fn handoffs_are_received_on_the_master_of_the_key() {
     let locks = topology.manager();
     for number in 0..20 {
         let key = format!("boleto:own-master-{number}");
-        let guard = locks.lock(&key).acquire().await.unwrap();
+        let guard = locks.lock(lockruntime::raw(&key)).acquire().await.unwrap();
         guard.release().await.unwrap();
     }
     for master in topology.masters() {

@@ -31,7 +31,12 @@ async fn an_unreachable_master_does_not_delay_the_renewals_on_others() {
     let mut guards: Vec<(LockGuard, bool)> = Vec::new();
     for number in 0..count {
         let key = format!("boleto:one-unreachable:{number}");
-        let guard = locks.lock(&key).lease(lease).acquire().await.unwrap();
+        let guard = locks
+            .lock(lockruntime::raw(&key))
+            .lease(lease)
+            .acquire()
+            .await
+            .unwrap();
         guards.push((guard, cluster.master_of(&key) == blocked));
     }
     let theirs = guards.iter().filter(|(_, theirs)| *theirs).count();
@@ -88,8 +93,18 @@ fn odd_names() -> Vec<String> {
 /// Acquires, renews and inspects a lock, and hands it off to three waiters.
 async fn lifecycle(locks: LockManager, key: String) {
     let lease = timing::lease();
-    let guard = locks.lock(&key).lease(lease).acquire().await.unwrap();
-    let seen = locks.snapshot(&key).await.unwrap().held.unwrap();
+    let guard = locks
+        .lock(lockruntime::raw(&key))
+        .lease(lease)
+        .acquire()
+        .await
+        .unwrap();
+    let seen = locks
+        .snapshot(lockruntime::raw(&key))
+        .await
+        .unwrap()
+        .held
+        .unwrap();
     assert_eq!(seen.token, guard.fencing_token());
     timing::pass(lease * 3 / 2).await;
     assert!(guard.is_held(), "{key:?}");
@@ -99,19 +114,29 @@ async fn lifecycle(locks: LockManager, key: String) {
         waiters.spawn({
             let (locks, key) = (locks.clone(), key.clone());
             async move {
-                let guard = locks.lock(&key).acquire().await.unwrap();
+                let guard = locks.lock(lockruntime::raw(&key)).acquire().await.unwrap();
                 guard.release().await.unwrap();
             }
         });
         let (locks, key) = (&locks, &key);
         timing::until_async("it waits", || async move {
-            locks.snapshot(key).await.unwrap().waiting.len() == number
+            locks
+                .snapshot(lockruntime::raw(key))
+                .await
+                .unwrap()
+                .waiting
+                .len()
+                == number
         })
         .await;
     }
     guard.release().await.unwrap();
     timing::soon("all had their turn", waiters.join_all()).await;
-    let refused = locks.lock(&key).try_acquire().await.unwrap();
+    let refused = locks
+        .lock(lockruntime::raw(&key))
+        .try_acquire()
+        .await
+        .unwrap();
     refused.release().await.unwrap();
 }
 
@@ -126,7 +151,7 @@ async fn keys_may_have_braces_and_control_characters() {
     timing::soon("all lived", lives.join_all()).await;
     let masters = cluster.masters();
     for name in odd_names() {
-        let guard = locks.lock(&name).acquire().await.unwrap();
+        let guard = locks.lock(lockruntime::raw(&name)).acquire().await.unwrap();
         let key = wire::record(guard.key().as_str());
         // only the slot's master replies
         let get = |raw: &Raw| raw.attempt::<String>(&["GET", &key]).ok();
@@ -262,7 +287,12 @@ async fn a_failover_without_a_map_of_slots_causes_few_redirections() {
     let mut guards = BTreeMap::new();
     for number in 0..holders {
         let key = format!("boleto:few-redirections:{number}");
-        let guard = locks.lock(&key).lease(lease).acquire().await.unwrap();
+        let guard = locks
+            .lock(lockruntime::raw(&key))
+            .lease(lease)
+            .acquire()
+            .await
+            .unwrap();
         guards.insert(key, guard);
     }
     let keys: Vec<_> = guards.keys().cloned().collect();
@@ -270,7 +300,12 @@ async fn a_failover_without_a_map_of_slots_causes_few_redirections() {
     for key in keys.iter().cycle().take(waiters) {
         let (locks, key) = (locks.clone(), key.clone());
         waiting.spawn(async move {
-            let guard = locks.lock(&key).lease(lease).acquire().await.unwrap();
+            let guard = locks
+                .lock(lockruntime::raw(&key))
+                .lease(lease)
+                .acquire()
+                .await
+                .unwrap();
             guard.release().await.unwrap();
         });
     }

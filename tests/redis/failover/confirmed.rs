@@ -90,10 +90,10 @@ async fn a_grant_that_no_replica_has_is_undone() {
         };
         let error = outcome.map(drop).unwrap_err();
         assert!(
-            matches!(error, LockError::NotReplicated { .. }),
+            matches!(&error, LockError::Backend { source, .. } if source.kind() == lockruntime::BackendErrorKind::NotReplicated),
             "{error:?}"
         );
-        assert!(error.is_retryable());
+        assert!(error.is_safe_to_retry());
         let record = wire::record(KEY);
         timing::until("no key is left", timing::timeout(), || !raw.has(&record)).await;
     }
@@ -121,9 +121,14 @@ async fn frozen_replicas_confirm_nothing() {
     }
     for number in 0..5 {
         let key = format!("{KEY}:{number}");
-        let error = locks.lock(&key).try_acquire().await.map(drop).unwrap_err();
+        let error = locks
+            .lock(lockruntime::raw(&key))
+            .try_acquire()
+            .await
+            .map(drop)
+            .unwrap_err();
         assert!(
-            matches!(error, LockError::NotReplicated { .. }),
+            matches!(&error, LockError::Backend { source, .. } if source.kind() == lockruntime::BackendErrorKind::NotReplicated),
             "{error:?}"
         );
     }
@@ -182,7 +187,7 @@ async fn a_cluster_confirms_each_lock_with_its_own_replicas() {
         .map(drop)
         .unwrap_err();
     assert!(
-        matches!(error, LockError::NotReplicated { .. }),
+        matches!(&error, LockError::Backend { source, .. } if source.kind() == lockruntime::BackendErrorKind::NotReplicated),
         "{error:?}"
     );
     // the next lock is on another master, which has its replica
@@ -190,7 +195,11 @@ async fn a_cluster_confirms_each_lock_with_its_own_replicas() {
         .map(|number| format!("boleto:{number}"))
         .find(|key| cluster.master_of(key) != master)
         .unwrap();
-    let guard = locks.lock(&other).acquire().await.unwrap();
+    let guard = locks
+        .lock(lockruntime::raw(&other))
+        .acquire()
+        .await
+        .unwrap();
     guard.release().await.unwrap();
     let raw: Raw = cluster.servers().get(master).unwrap().raw();
     let record = wire::record(KEY);
@@ -221,7 +230,9 @@ async fn many_grants_are_confirmed_together() {
         let locks = locks.clone();
         calls.spawn(async move {
             let key = format!("{KEY}:{number}");
-            let request = locks.lock(&key).lease(timing::long_lease());
+            let request = locks
+                .lock(lockruntime::raw(&key))
+                .lease(timing::long_lease());
             request.try_acquire().await
         });
     }
@@ -274,12 +285,15 @@ async fn the_right_to_wait_is_checked() {
     };
     let error = as_user("few").lock(KEY).try_acquire().await.map(drop);
     let error = error.unwrap_err();
-    assert!(matches!(error, LockError::Permission { .. }), "{error:?}");
+    assert!(
+        matches!(&error, LockError::Backend { source, .. } if source.kind() == lockruntime::BackendErrorKind::Permission),
+        "{error:?}"
+    );
     assert!(format!("{error:#}").contains("needs +wait"), "{error}");
     let error = as_user("enough").lock(KEY).try_acquire().await.map(drop);
     let error = error.unwrap_err();
     assert!(
-        matches!(error, LockError::NotReplicated { .. }),
+        matches!(&error, LockError::Backend { source, .. } if source.kind() == lockruntime::BackendErrorKind::NotReplicated),
         "{error:?}"
     );
 }

@@ -68,8 +68,10 @@ async fn a_lock_survives_a_silent_drop_although_another_master_is_far() {
     proxy_of(&far).delay(lease / 5);
     let locks = manager_builder(&network.url()).wait(timing::long_wait());
     let locks = locks.build().unwrap();
-    let call = locks.lock(&far).lease(timing::long_lease());
-    call.run(async {}).await.unwrap();
+    let call = locks
+        .lock(lockruntime::raw(&far))
+        .lease(timing::long_lease());
+    call.run(async || {}).await.unwrap();
 
     let guard = locks.lock(near).lease(lease).acquire().await.unwrap();
     proxy_of(near).forget(None);

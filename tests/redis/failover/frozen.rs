@@ -48,7 +48,10 @@ async fn an_old_master_grants_nothing_that_was_requested_before() {
         let key = format!("boleto:late:{number}");
         let locks = locks.clone();
         acquiring.spawn(async move {
-            let attempt = locks.lock(&key).lease(lease()).try_acquire();
+            let attempt = locks
+                .lock(lockruntime::raw(&key))
+                .lease(lease())
+                .try_acquire();
             attempt.await.ok()
         });
         if stands_again.is_finished() {

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use tests::calls::patient;
+use tests::lookups::Lookups;
 use tests::topology::{Cluster, Topology};
 use tests::{timing, wire};
 
@@ -21,10 +22,10 @@ async fn only_the_failed_masters_results_are_stored_again_whatever_the_others_do
     let operator = cluster.manager();
     let pay = async |key: &str| {
         let paid = locks
-            .lock(key)
+            .lock(lockruntime::raw(key))
             .once(DAY)
             .on_interrupted(lockruntime::OnInterrupted::Run)
-            .run(async { Ok::<_, ()>(1) });
+            .run(async || Ok::<_, ()>(1));
         paid.await.unwrap().unwrap();
     };
 
@@ -36,7 +37,13 @@ async fn only_the_failed_masters_results_are_stored_again_whatever_the_others_do
     // This is longer than the window of releases.
     timing::pass(Duration::from_millis(1_100)).await;
     pay(&forgotten).await;
-    assert!(operator.forget_result(&forgotten).await.unwrap());
+    assert_eq!(
+        operator
+            .forget_result(lockruntime::raw(&forgotten))
+            .await
+            .unwrap(),
+        lockruntime::Forgotten::Deleted
+    );
 
     cluster.server(failed).kill();
     let successor = cluster.server(replica).raw();
@@ -45,5 +52,5 @@ async fn only_the_failed_masters_results_are_stored_again_whatever_the_others_do
         exists.unwrap_or(false)
     };
     timing::until("the result is stored", timing::timeout() * 3, is_stored).await;
-    assert_eq!(locks.stored_result(&forgotten).await.unwrap(), None);
+    assert_eq!(locks.result_ttl(&forgotten).await.unwrap(), None);
 }

@@ -39,7 +39,7 @@ impl Load {
                 let (inside, last) = (Arc::clone(&inside), Arc::clone(&last));
                 load.calls.spawn(async move {
                     while !stop.load(Ordering::Relaxed) {
-                        let body = async {
+                        let body = async || {
                             let at = Instant::now();
                             assert!(!inside.swap(true, Ordering::SeqCst), "{key}: two at once");
                             let token = lockruntime::current().unwrap().fencing_token();
@@ -49,7 +49,7 @@ impl Load {
                             inside.store(false, Ordering::SeqCst);
                             at
                         };
-                        let request = locks.lock(&key);
+                        let request = locks.lock(lockruntime::raw(&key));
                         let request = if waits {
                             request
                         } else {
@@ -122,7 +122,12 @@ impl HeldLocks {
     pub(crate) async fn take(locks: &LockManager, keys: impl Iterator<Item = String>) -> Self {
         let mut held_locks = Vec::new();
         for key in keys {
-            let guard = locks.lock(&key).lease(lease()).acquire().await.unwrap();
+            let guard = locks
+                .lock(lockruntime::raw(&key))
+                .lease(lease())
+                .acquire()
+                .await
+                .unwrap();
             let token = guard.fencing_token();
             held_locks.push((guard, token));
         }
@@ -133,7 +138,10 @@ impl HeldLocks {
     pub(crate) async fn assert_kept(self, locks: &LockManager) {
         for (guard, token) in self.0 {
             assert!(guard.is_held(), "{token} is lost");
-            let seen = locks.snapshot(guard.key().as_str()).await.unwrap();
+            let seen = locks
+                .snapshot(lockruntime::raw(guard.key().as_str()))
+                .await
+                .unwrap();
             assert_eq!(seen.held.map(|held| held.token), Some(token));
             guard.release().await.unwrap();
         }

@@ -15,15 +15,18 @@ const KEY: &str = "boleto:outage";
 
 /// A call that ends with an error of the storage.
 async fn refused(locks: &LockManager, key: &str) {
-    let outcome = timing::soon("the call ends", locks.lock(key).try_acquire())
-        .await
-        .map(drop);
+    let outcome = timing::soon(
+        "the call ends",
+        locks.lock(lockruntime::raw(key)).try_acquire(),
+    )
+    .await
+    .map(drop);
     let error = outcome.unwrap_err();
     assert!(matches!(error, LockError::Backend { .. }), "{error:?}");
 }
 
 async fn works(locks: &LockManager, key: &str) -> bool {
-    match locks.lock(key).try_acquire().await {
+    match locks.lock(lockruntime::raw(key)).try_acquire().await {
         Ok(guard) => guard.release().await.is_ok(),
         Err(_) => false,
     }
@@ -132,7 +135,11 @@ async fn slots_of_a_cluster_are_down() {
         .map(|number| format!("{KEY}:{number}"))
         .find(|key| cluster.master_of(key) != gone)
         .unwrap();
-    let held = locks.lock(&other).acquire().await.unwrap();
+    let held = locks
+        .lock(lockruntime::raw(&other))
+        .acquire()
+        .await
+        .unwrap();
     let lost = locks.lock(KEY).acquire().await.unwrap();
     cluster.server(replica).kill();
     cluster.server(gone).kill();
@@ -154,7 +161,7 @@ async fn most_masters_of_a_cluster_are_down() {
     let keys: Vec<_> = (0..12).map(|number| format!("{KEY}:{number}")).collect();
     let mut held = Vec::new();
     for key in &keys {
-        held.push(locks.lock(key).acquire().await.unwrap());
+        held.push(locks.lock(lockruntime::raw(key)).acquire().await.unwrap());
     }
     for place in 0..2 {
         cluster.server(place).kill();

@@ -13,7 +13,7 @@ async fn a_manager_follows_any_number_of_redeployments() {
     let locks = manager_builder(&url).build().unwrap();
     let call = || locks.lock("boleto:redeployed").wait(timing::timeout());
     for _ in 0..2 {
-        call().run(async {}).await.unwrap();
+        call().run(async || {}).await.unwrap();
         for sentinel in &group.sentinels {
             let raw = sentinel.raw();
             let listens = || {
@@ -32,10 +32,10 @@ async fn a_manager_follows_any_number_of_redeployments() {
         .await;
         let next = Sentinel::start();
         timing::until("it is over", timing::timeout(), || group.master() != master).await;
-        call().run(async {}).await.unwrap();
+        call().run(async || {}).await.unwrap();
         group = next;
         service.lead_to(&group.sentinels[0].address());
         service.cut(Close::Reset);
     }
-    call().run(async {}).await.unwrap();
+    call().run(async || {}).await.unwrap();
 }

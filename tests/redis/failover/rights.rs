@@ -50,7 +50,10 @@ async fn sentinels_and_servers_have_passwords_of_their_own() {
     ] {
         let locks = manager_builder(&url.replace(right, wrong)).build().unwrap();
         let error = locks.lock(KEY).try_acquire().await.map(drop).unwrap_err();
-        assert!(matches!(error, LockError::Permission { .. }), "{error:?}");
+        assert!(
+            matches!(&error, LockError::Backend { source, .. } if source.kind() == lockruntime::BackendErrorKind::Permission),
+            "{error:?}"
+        );
         let text = format!("{error:#}");
         assert!(text.contains(names) && !text.contains("secret"), "{text}");
     }
@@ -81,7 +84,7 @@ async fn a_cluster_has_users_and_says_what_is_missing() {
     let locks = cluster.manager();
     for number in 0..20 {
         let guard = locks
-            .lock(&format!("{KEY}:{number}"))
+            .lock(lockruntime::raw(format!("{KEY}:{number}")))
             .acquire()
             .await
             .unwrap();
@@ -136,7 +139,7 @@ async fn lives_on(locks: &LockManager) {
     for number in 0..12 {
         guards.push(
             locks
-                .lock(&format!("{KEY}:{number}"))
+                .lock(lockruntime::raw(format!("{KEY}:{number}")))
                 .acquire()
                 .await
                 .unwrap(),

@@ -25,7 +25,7 @@ fn a_blocked_runtime_keeps_its_lock() {
     let task = callers.spawn({
         let inside = Arc::clone(&inside);
         async move {
-            let body = async {
+            let body = async || {
                 let held_lock = lockruntime::current().unwrap();
                 inside.wait().await;
                 // the runtime's other thread

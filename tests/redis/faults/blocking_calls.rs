@@ -32,7 +32,7 @@ async fn blocking_and_async_callers_exclude_each_other() {
     let tasks =
         [ours.clone(), theirs].map(|locks| tokio::task::spawn_blocking(move || run(&locks)));
     for _ in 0..40 {
-        let work = async { alone(&INSIDE) };
+        let work = async || alone(&INSIDE);
         timing::soon("its turn", ours.lock(KEY).run(work))
             .await
             .unwrap();

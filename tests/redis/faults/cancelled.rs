@@ -36,7 +36,7 @@ async fn a_thousand_cancelled_callers_leave_nothing() {
             };
             timing::pass(timing::micros(start)).await;
             let (holds, releases) = (Notify::new(), Notify::new());
-            let body = async {
+            let body = async || {
                 holds.notify_one();
                 timing::pass(timing::micros(500)).await;
                 releases.notify_one();
@@ -52,7 +52,10 @@ async fn a_thousand_cancelled_callers_leave_nothing() {
                 }
             };
             // long leases, so that leftover locks would still be there at the end
-            let call = manager.lock(&key).lease(timing::long_lease()).run(body);
+            let call = manager
+                .lock(lockruntime::raw(&key))
+                .lease(timing::long_lease())
+                .run(body);
             tokio::select! {
                 result = call => result.is_ok(),
                 () = cancel => false,
@@ -91,7 +94,7 @@ async fn a_waiter_that_times_out_leaves_no_ticket() {
         for ended in timing::soon("all give up", join_all(calls)).await {
             let error = ended.unwrap_err();
             // on a busy machine, a call may get no reply within its wait
-            assert!(error.is_retryable(), "{error}");
+            assert!(error.is_safe_to_retry(), "{error}");
         }
     };
     let withdraws = patient(server.manager_builder()).build().unwrap();
@@ -123,7 +126,7 @@ async fn a_waiter_that_times_out_leaves_no_ticket() {
         proxy.heal();
         guard.release().await.unwrap();
     };
-    let next = timing::soon("the next call runs", near.lock(KEY).run(async {}));
+    let next = timing::soon("the next call runs", near.lock(KEY).run(async || {}));
     tokio::join!(next, release).0.unwrap();
     tidy::end(&server, KEY, timing::lease(), 0).await;
 }
@@ -264,9 +267,9 @@ async fn a_call_that_is_cancelled_while_it_releases_still_releases() {
                 let micros = rand::rng().random_range(0..60_000);
                 let (end, ended) = oneshot::channel();
                 let call = manager
-                    .lock(&key)
+                    .lock(lockruntime::raw(&key))
                     .lease(timing::long_lease())
-                    .run(async move { end.send(()).unwrap() });
+                    .run(async move || end.send(()).unwrap());
                 tokio::select! {
                     done = call => done.unwrap(),
                     () = async {

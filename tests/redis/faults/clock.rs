@@ -31,7 +31,7 @@ fn five(locks: &LockManager) -> JoinSet<FencingToken> {
     for _ in 0..5 {
         let locks = locks.clone();
         calls.spawn(async move {
-            let body = async {
+            let body = async || {
                 timing::pass(timing::millis(5)).await;
                 lockruntime::current().unwrap().fencing_token()
             };
@@ -56,7 +56,7 @@ async fn tokens_grow_and_waiters_enter_when_the_servers_clock_is_set() {
         let one = one.clone();
         async move {
             let stuck = std::future::pending::<()>();
-            one.lock(KEY).run(stuck).await
+            one.lock(KEY).run(|| stuck).await
         }
     });
     timing::until("the holder is in", timing::timeout(), || {
@@ -103,15 +103,31 @@ async fn a_clock_that_is_set_back_prolongs_a_lease_until_somebody_releases_it() 
     let server = RedisServer::with(Settings::default().own_clock());
     let (hour, locks) = (Duration::from_secs(3_600), server.manager());
     server.set_clock_ahead(hour);
-    let holder = locks.lock(key).lease(timing::long_lease()).acquire().await;
+    let holder = locks
+        .lock(lockruntime::raw(key))
+        .lease(timing::long_lease())
+        .acquire()
+        .await;
     let holder = holder.unwrap();
     server.set_clock_ahead(Duration::ZERO);
     holder.extend(timing::long_lease()).await.unwrap();
-    let held = locks.snapshot(key).await.unwrap().held.unwrap();
+    let held = locks
+        .snapshot(lockruntime::raw(key))
+        .await
+        .unwrap()
+        .held
+        .unwrap();
     assert!(held.left > hour, "{held:?}");
-    _ = locks.evict(key, held.owner).await.unwrap();
+    _ = locks
+        .evict(lockruntime::raw(key), held.owner)
+        .await
+        .unwrap();
     let other = server.manager();
-    let next = other.lock(key).try_acquire().await.unwrap();
+    let next = other
+        .lock(lockruntime::raw(key))
+        .try_acquire()
+        .await
+        .unwrap();
     assert!(next.fencing_token() > held.token);
 }
 
@@ -171,7 +187,7 @@ impl Moment<'_> {
     fn start(&self, locks: &LockManager, reads: bool) -> JoinHandle<LockGuard> {
         let (locks, key) = (locks.clone(), self.key.clone());
         tokio::spawn(async move {
-            let lock = locks.lock(&key).max_waiters(10);
+            let lock = locks.lock(lockruntime::raw(&key)).max_waiters(10);
             let lock = if reads { lock.read() } else { lock };
             lock.acquire().await.unwrap()
         })
@@ -227,7 +243,9 @@ async fn one_of_two_calls_in_a_group_gets_the_lock_wherever_the_clock_goes_back(
     let together = async |keys: [&str; 2]| {
         let keys = ["boleto:first", "boleto:second", keys[0], keys[1]];
         let mut held = Vec::new();
-        let guards = join_all(keys.map(async |key| locks.lock(key).try_acquire().await)).await;
+        let guards =
+            join_all(keys.map(async |key| locks.lock(lockruntime::raw(key)).try_acquire().await))
+                .await;
         for (place, guard) in guards.into_iter().enumerate() {
             match guard {
                 Ok(guard) if place < 2 => guard.release().await.unwrap(),
@@ -265,7 +283,11 @@ async fn a_lock_that_a_heartbeat_hands_off_stays_held_wherever_the_clock_goes_ba
     let locks = patient(server.manager_builder()).heartbeat(timing::millis(25));
     let locks = locks.build().unwrap();
     at_each_moment(&server, async |moment| {
-        let _expired = dead.lock(&moment.key).acquire().await.unwrap();
+        let _expired = dead
+            .lock(lockruntime::raw(&moment.key))
+            .acquire()
+            .await
+            .unwrap();
         let first = moment.queue(&locks, false).await;
         let second = moment.queue(&locks, false).await;
         moment.after_the_lease();
@@ -284,7 +306,11 @@ async fn a_lock_that_a_newcomer_hands_off_stays_held_wherever_the_clock_goes_bac
     let server = server_with_own_clock();
     let (locks, other) = tokio::join!(patient_manager(&server), patient_manager(&server));
     at_each_moment(&server, async |moment| {
-        let _expired = other.lock(&moment.key).acquire().await.unwrap();
+        let _expired = other
+            .lock(lockruntime::raw(&moment.key))
+            .acquire()
+            .await
+            .unwrap();
         let first = moment.queue(&locks, false).await;
         moment.after_the_lease();
         let newcomer = moment.start(&other, false);
@@ -305,7 +331,11 @@ async fn readers_hold_with_growing_tokens_wherever_the_clock_goes_back() {
     let server = server_with_own_clock();
     let locks = patient_manager(&server).await;
     at_each_moment(&server, async |moment| {
-        let writer = locks.lock(&moment.key).acquire().await.unwrap();
+        let writer = locks
+            .lock(lockruntime::raw(&moment.key))
+            .acquire()
+            .await
+            .unwrap();
         let mut last = writer.fencing_token();
         let readers = [
             moment.queue(&locks, true).await,
@@ -328,7 +358,11 @@ async fn readers_hold_with_growing_tokens_wherever_the_clock_goes_back() {
 /// The first waiter of a lock creates the keys of its queue.
 async fn first_waiter_keeps_its_place(server: &RedisServer, locks: &LockManager) {
     at_each_moment(server, async |moment| {
-        let holder = locks.lock(&moment.key).acquire().await.unwrap();
+        let holder = locks
+            .lock(lockruntime::raw(&moment.key))
+            .acquire()
+            .await
+            .unwrap();
         // only a request to wait has the name of this mode, and the limit after it
         moment.plan(["", " queue 10 "]);
         let waiter = moment.start(locks, false);
@@ -364,8 +398,12 @@ async fn a_result_is_stored_and_min_hold_is_kept_wherever_the_clock_goes_back() 
     let server = server_with_own_clock();
     let locks = patient_manager(&server).await;
     at_each_moment(&server, async |moment| {
-        let lock = || locks.lock(&moment.key).min_hold(timing::long_lease());
-        let pay = async {
+        let lock = || {
+            locks
+                .lock(lockruntime::raw(&moment.key))
+                .min_hold(timing::long_lease())
+        };
+        let pay = async || {
             moment.in_next_request();
             Ok::<_, ()>(1)
         };
@@ -381,7 +419,7 @@ async fn a_result_is_stored_and_min_hold_is_kept_wherever_the_clock_goes_back() 
         let again = lock()
             .once(JUMP / 2)
             .on_interrupted(lockruntime::OnInterrupted::Run)
-            .run(async { Ok::<_, ()>(2) })
+            .run(async || Ok::<_, ()>(2))
             .await;
         assert_eq!(again.unwrap().unwrap().value, 1, "{}", moment.key);
         has_jumped
@@ -396,12 +434,12 @@ async fn an_attempt_leaves_its_mark_wherever_the_clock_goes_back() {
     at_each_moment(&server, async |moment| {
         let once = || {
             locks
-                .lock(&moment.key)
+                .lock(lockruntime::raw(&moment.key))
                 .once(JUMP / 2)
                 .on_interrupted(lockruntime::OnInterrupted::Run)
         };
         let (begin, begun) = tokio::sync::oneshot::channel();
-        let stuck = async {
+        let stuck = async || {
             begin.send(()).unwrap();
             std::future::pending::<Result<bool, ()>>().await
         };
@@ -410,7 +448,7 @@ async fn an_attempt_leaves_its_mark_wherever_the_clock_goes_back() {
             ended = once().run(stuck) => panic!("{ended:?}"),
             begun = begun => begun.unwrap(),
         }
-        let is_told = async { Ok::<_, ()>(lockruntime::current().unwrap().was_interrupted()) };
+        let is_told = async || Ok::<_, ()>(lockruntime::current().unwrap().was_interrupted());
         let retry = once().run(is_told).await;
         assert!(retry.unwrap().unwrap().value, "{}", moment.key);
         moment.passed().await
@@ -426,7 +464,11 @@ async fn a_renewal_beside_that_of_a_former_holder_holds_wherever_the_clock_goes_
     let server = server_with_own_clock();
     let (locks, raw) = (patient_manager(&server).await, server.raw());
     at_each_moment(&server, async |moment| {
-        let _holder = locks.lock(&moment.key).acquire().await.unwrap();
+        let _holder = locks
+            .lock(lockruntime::raw(&moment.key))
+            .acquire()
+            .await
+            .unwrap();
         let key = wire::record(&moment.key);
         let own: String = raw.run(&["GETRANGE", &key, "10", "74"]);
         let (former, lease) = ("1".repeat(own.len()), (JUMP / 2).as_millis().to_string());

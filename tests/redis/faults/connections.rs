@@ -47,8 +47,8 @@ async fn call(locks: LockManager, rooms: [Room; KEYS], stop: Instant) {
         let key = format!("room:{room}");
         let body = rooms.get(room).cloned().unwrap_or_default();
         let call = locks
-            .lock(&key)
-            .run(body.visit(Duration::from_millis(time)));
+            .lock(lockruntime::raw(&key))
+            .run(|| body.visit(Duration::from_millis(time)));
         match gives_up {
             Some(limit) => drop(tokio::time::timeout(Duration::from_millis(limit), call).await),
             None => timing::soon("the turn comes", call)

@@ -40,7 +40,7 @@ async fn a_crowd_outlives_a_moment_without_a_processor() {
     let keys: Vec<_> = (0..KEYS).map(|key| format!("boleto:{key}")).collect();
     let mut guards = Vec::new();
     for key in &keys {
-        guards.push(locks.lock(key).acquire().await.unwrap());
+        guards.push(locks.lock(lockruntime::raw(key)).acquire().await.unwrap());
     }
     let setup = Setup::new(&server, &register).with_defaults();
     let mut crowd = Holder::start(HOLDER, &setup);
@@ -130,7 +130,13 @@ async fn a_crowd_in_memory_is_served() {
     let tasks = timing::times(2_000, 5_000);
     for _ in 0..tasks {
         let locks = locks.clone();
-        crowd.spawn(async move { locks.lock("boleto:in-memory").run(async {}).await.unwrap() });
+        crowd.spawn(async move {
+            locks
+                .lock("boleto:in-memory")
+                .run(async || {})
+                .await
+                .unwrap()
+        });
     }
     joined.until(tasks).await;
     guard.release().await.unwrap();
@@ -206,12 +212,24 @@ async fn no_key_waits_for_another_key() {
                     .map(|name| format!("boleto:unrelated-keys-{name}-{number}"));
                 let [alone, outer, inner] = &keys;
                 let body = || timing::pass(timing::micros(rand::rng().random_range(1_000..20_000)));
-                manager.lock(alone).run(body()).await.unwrap();
-                let nested = async {
-                    manager.lock(inner).run(body()).await.unwrap();
+                manager
+                    .lock(lockruntime::raw(alone))
+                    .run(|| body())
+                    .await
+                    .unwrap();
+                let nested = async || {
+                    manager
+                        .lock(lockruntime::raw(inner))
+                        .run(|| body())
+                        .await
+                        .unwrap();
                     assert!(!raw.has(&wire::record(inner)));
                 };
-                manager.lock(outer).run(nested).await.unwrap();
+                manager
+                    .lock(lockruntime::raw(outer))
+                    .run(nested)
+                    .await
+                    .unwrap();
                 for key in [alone, outer] {
                     assert!(!raw.has(&wire::record(key)), "{key} is left");
                 }
@@ -238,7 +256,7 @@ async fn a_crowd_waits_for_its_own_requests() {
         let locks = locks.clone();
         calls.spawn(async move {
             let key = format!("boleto:own-backlog-{}", call % 30);
-            locks.lock(&key).run(async {}).await
+            locks.lock(lockruntime::raw(&key)).run(async || {}).await
         });
     }
     let done = tokio::time::timeout(timing::timeout() * 3, calls.join_all());
@@ -276,7 +294,7 @@ async fn a_paused_watchdog_keeps_its_connection() {
     let mut calls = JoinSet::new();
     for _ in 0..50 {
         let locks = locks.clone();
-        calls.spawn(async move { locks.lock(key).run(async {}).await.unwrap() });
+        calls.spawn(async move { locks.lock(key).run(async || {}).await.unwrap() });
         timing::pass(Duration::from_millis(1)).await;
     }
     let raw = server.raw();
@@ -305,7 +323,9 @@ async fn heartbeats_of_many_keys_share_requests() {
     let lock = |number, reads| {
         let (locks, key) = (locks.clone(), key(number));
         async move {
-            let lock = locks.lock(&key).lease(timing::long_lease() * 10);
+            let lock = locks
+                .lock(lockruntime::raw(&key))
+                .lease(timing::long_lease() * 10);
             let lock = if reads { lock.read() } else { lock };
             lock.acquire().await.unwrap()
         }
@@ -400,7 +420,7 @@ async fn a_result_is_fetched_once_for_all() {
                 .lease(timing::long_lease())
                 .once(day)
                 .on_interrupted(lockruntime::OnInterrupted::Run)
-                .run(async { Ok::<_, String>(7) });
+                .run(async || Ok::<_, String>(7));
             once.await.unwrap().unwrap()
         });
     }
@@ -416,7 +436,10 @@ async fn a_result_is_fetched_once_for_all() {
     };
     let fetched = monitor.since(start).iter().filter(fetched).count();
     assert!((1..=6).contains(&fetched), "fetched {fetched} times");
-    managers[0].forget_result(key).await.unwrap();
+    assert_eq!(
+        managers[0].forget_result(key).await.unwrap(),
+        lockruntime::Forgotten::Deleted
+    );
     tidy::end(&server, key, timing::lease(), 0).await;
 }
 
@@ -490,7 +513,12 @@ async fn the_watchdog_runs_its_timers_while_all_calls_fail_at_once() {
     let mut calls = JoinSet::new();
     for call in 0..CALLS {
         let locks = locks.clone();
-        calls.spawn(async move { locks.lock(&format!("boleto:{call}")).run(async {}).await });
+        calls.spawn(async move {
+            locks
+                .lock(lockruntime::raw(format!("boleto:{call}")))
+                .run(async || {})
+                .await
+        });
     }
     let outcomes = timing::soon("the backend recovers", calls.join_all()).await;
     assert!(outcomes.iter().all(Result::is_ok));
@@ -532,7 +560,12 @@ async fn other_callers_pass_a_crowd_only_a_few_times() {
         let turns = Arc::clone(&turns);
         others.spawn(async move {
             let key = format!("other:{other}");
-            while locks.lock(&key).run(async {}).await.is_ok() {
+            while locks
+                .lock(lockruntime::raw(&key))
+                .run(async || {})
+                .await
+                .is_ok()
+            {
                 turns.fetch_add(1, Ordering::Relaxed);
             }
         });

@@ -57,7 +57,7 @@ async fn warm(locks: &LockManager, threads: &Threads) {
     loop {
         locks
             .lock("boleto:direct-warm")
-            .run(async {})
+            .run(async || {})
             .await
             .unwrap();
         if threads.are_direct() {
@@ -121,7 +121,7 @@ async fn a_dropped_release_wakes_the_next_caller() {
             let guard = locks.lock(key).acquire().await.unwrap();
             let next = tokio::spawn({
                 let locks = locks.clone();
-                async move { locks.lock(key).run(async {}).await.unwrap() }
+                async move { locks.lock(key).run(async || {}).await.unwrap() }
             });
             let waits = || raw.run::<usize>(&["ZCARD", &wire::queue(key)]) == 1;
             timing::until("it waits", timing::timeout(), waits).await;
@@ -142,7 +142,7 @@ async fn a_runtime_that_locks_often_sends_by_itself() {
     let locks = threads.manager(&server.url(), true);
     locks
         .lock("boleto:direct-once")
-        .run(async {})
+        .run(async || {})
         .await
         .unwrap();
     timing::pass(timing::moment()).await;
@@ -163,9 +163,9 @@ async fn a_nested_call_during_a_release_is_stopped() {
     let (server, threads) = (RedisServer::start(), Threads::default());
     let locks = threads.manager(&server.url(), true);
     warm(&locks, &threads).await;
-    let body = async {
+    let body = async || {
         let held_lock = lockruntime::current().unwrap();
-        let nested = locks.lock("boleto:direct-nested").run(pending::<()>());
+        let nested = locks.lock("boleto:direct-nested").run(pending::<()>);
         tokio::join!(nested, held_lock.release())
     };
     let call = locks.lock("boleto:direct-nested").run(body);
@@ -183,7 +183,7 @@ async fn a_manager_may_send_all_by_its_own_thread() {
     for _ in 0..200 {
         locks
             .lock("boleto:direct-apart")
-            .run(async {})
+            .run(async || {})
             .await
             .unwrap();
     }
@@ -205,7 +205,7 @@ fn a_blocked_runtime_keeps_a_lock_that_it_took_by_itself() {
         let threads = threads.clone();
         async move {
             warm(&manager, &threads).await;
-            let body = async {
+            let body = async || {
                 let held_lock = lockruntime::current().unwrap();
                 inside.wait().await;
                 let blocked = tokio::spawn(async { timing::block(timing::lease() * 3) });
@@ -296,7 +296,10 @@ async fn cancelled_callers_leave_nothing() {
             };
             timing::pass(timing::micros(start)).await;
             let body = timing::pass(timing::micros(200));
-            let call = locks.lock(&key).lease(timing::long_lease()).run(body);
+            let call = locks
+                .lock(lockruntime::raw(&key))
+                .lease(timing::long_lease())
+                .run(|| body);
             drop(tokio::time::timeout(timing::micros(cancel_after), call).await);
         });
     }
@@ -319,7 +322,10 @@ fn a_runtime_that_ends_releases_all_locks() {
             loop {
                 let key = format!("boleto:direct-ends-{caller}");
                 let body = timing::pass(timing::micros(300));
-                let call = locks.lock(&key).lease(timing::long_lease()).run(body);
+                let call = locks
+                    .lock(lockruntime::raw(&key))
+                    .lease(timing::long_lease())
+                    .run(|| body);
                 call.await.unwrap();
             }
         });
@@ -385,7 +391,11 @@ async fn a_connection_that_dies_is_no_error() {
             callers.spawn(async move {
                 while Instant::now() < end {
                     let key = format!("boleto:direct-dies-{caller}");
-                    locks.lock(&key).run(async {}).await.unwrap();
+                    locks
+                        .lock(lockruntime::raw(&key))
+                        .run(async || {})
+                        .await
+                        .unwrap();
                 }
             });
         }
@@ -399,7 +409,7 @@ async fn a_connection_that_dies_is_no_error() {
         kill(&raw, managers);
         locks
             .lock("boleto:direct-dies")
-            .run(async {})
+            .run(async || {})
             .await
             .unwrap();
     }
@@ -424,7 +434,7 @@ async fn a_request_is_retried_after_a_lost_reply() {
                 is_it && seen == nth + 1
             };
             let trap = proxy.swallow_reply(is_it, then);
-            let call = locks.lock("boleto:direct-reply").run(async {});
+            let call = locks.lock("boleto:direct-reply").run(async || {});
             timing::soon("the call returns", call).await.unwrap();
             assert!(trap.is_sprung());
             tidy::gone(&server).await;
@@ -443,7 +453,7 @@ async fn a_connection_to_another_server_is_not_used() {
     let locks = threads.manager(&server.url_at(&proxy.address()), true);
     locks
         .lock("boleto:direct-name")
-        .run(async {})
+        .run(async || {})
         .await
         .unwrap();
     proxy.lead_to(&other.address());
@@ -451,7 +461,7 @@ async fn a_connection_to_another_server_is_not_used() {
     for _ in 0..100 {
         locks
             .lock("boleto:direct-name")
-            .run(async {})
+            .run(async || {})
             .await
             .unwrap();
         timing::pass(Duration::from_millis(1)).await;
@@ -507,7 +517,7 @@ async fn turns_go_on_from_caller_to_caller() {
         let (locks, inside) = (locks.clone(), Arc::clone(&inside));
         callers.spawn(async move {
             for _ in 0..timing::times(30, 100) {
-                let body = async {
+                let body = async || {
                     let token = lockruntime::current().unwrap().fencing_token().get();
                     let before = std::mem::replace(&mut *inside.lock().unwrap(), token);
                     assert!(before < token);
@@ -562,7 +572,7 @@ async fn a_call_never_overtakes_an_earlier_release() {
     for nth in 0..timing::times(100, 300) {
         // dropped before its first request, between two, or with the lock
         let cancel_after = timing::micros(rand::rng().random_range(0..500));
-        drop(tokio::time::timeout(cancel_after, lock().run(tokio::task::yield_now())).await);
+        drop(tokio::time::timeout(cancel_after, lock().run(|| tokio::task::yield_now())).await);
         let guard = lock().try_acquire().await;
         drop(guard.unwrap_or_else(|error| panic!("dropped midway, at {nth}: {error}")));
     }
@@ -581,7 +591,7 @@ async fn a_call_never_overtakes_an_earlier_release() {
         let body = {
             let (locks, inside) = (locks.clone(), Arc::clone(&inside));
             tokio::spawn(async move {
-                let body = async {
+                let body = async || {
                     inside.notify_one();
                     std::future::pending::<()>().await;
                 };
@@ -641,12 +651,16 @@ async fn an_acquire_never_overtakes_the_release_of_a_long_held_lock() {
         .map(|nth| format!("boleto:direct-long-{nth}"))
         .collect();
     for key in &keys {
-        guards.push(locks.lock(key).acquire().await.unwrap());
+        guards.push(locks.lock(lockruntime::raw(key)).acquire().await.unwrap());
     }
     timing::pass(timing::lease() / 2).await;
     for (key, guard) in keys.iter().zip(guards) {
         drop(guard);
-        let guard = locks.lock(key).try_acquire().await.unwrap();
+        let guard = locks
+            .lock(lockruntime::raw(key))
+            .try_acquire()
+            .await
+            .unwrap();
         guard.release().await.unwrap();
     }
     tidy::end(&server, "boleto:direct-long", timing::lease(), 0).await;
@@ -662,7 +676,7 @@ async fn a_connection_that_stalls_is_noticed_by_callers_with_short_timeouts() {
     let locks = threads.manager(&server.url_at(&managers.address()), true);
     locks
         .lock("boleto:direct-silent")
-        .run(async {})
+        .run(async || {})
         .await
         .unwrap();
     managers.lead_to(&callers.address());
@@ -671,8 +685,10 @@ async fn a_connection_that_stalls_is_noticed_by_callers_with_short_timeouts() {
     let (start, mut failed) = (Instant::now(), 0);
     loop {
         let key = format!("boleto:direct-silent-{failed}");
-        let lock = locks.lock(&key).lease(timing::long_lease());
-        let called = tokio::time::timeout(timing::millis(50), lock.run(async {})).await;
+        let lock = locks
+            .lock(lockruntime::raw(&key))
+            .lease(timing::long_lease());
+        let called = tokio::time::timeout(timing::millis(50), lock.run(async || {})).await;
         if called.is_ok_and(|called| called.is_ok()) {
             break;
         }
@@ -718,7 +734,7 @@ async fn an_abandoned_ticket_passes_its_lock_on() {
         for length in [1, 2] {
             let locks = locks.clone();
             calls.push(tokio::spawn(async move {
-                locks.lock(key).lease(lease).run(async {}).await
+                locks.lock(key).lease(lease).run(async || {}).await
             }));
             let queued = || raw.run::<u32>(&["ZCARD", &wire::queue(key)]) == length;
             timing::until("it waits", timing::timeout(), queued).await;
@@ -768,6 +784,6 @@ async fn timeouts_recover_with_the_network() {
         assert!(raw.left(&queue).unwrap() < round_trip * 10);
         holder.release().await.unwrap();
     };
-    tokio::join!(lock().run(async {}), check).0.unwrap();
+    tokio::join!(lock().run(async || {}), check).0.unwrap();
     tidy::end(&server, key, timing::lease(), 0).await;
 }

@@ -15,6 +15,7 @@ use lockruntime::{LockError, LockManager, LockManagerBuilder, OnInterrupted};
 use tests::calls::{connect, patient};
 use tests::direct::{is_direct_store, is_store, warm};
 use tests::fault::{Close, Proxy};
+use tests::lookups::Lookups;
 use tests::server::{Raw, Seen, manager_builder};
 use tests::wire::Verb;
 use tests::{RedisServer, timing, wire};
@@ -82,9 +83,9 @@ async fn pay(
     key: &str,
     function: impl Future<Output = u32>,
 ) -> Result<u32, LockError> {
-    let once = locks.lock(key).once(DAY);
+    let once = locks.lock(lockruntime::raw(key)).once(DAY);
     let once = once.on_interrupted(OnInterrupted::Run);
-    let paid = once.run(function.map(Ok::<_, ()>)).await?;
+    let paid = once.run(|| function.map(Ok::<_, ()>)).await?;
     Ok(paid.unwrap().value)
 }
 
@@ -139,9 +140,9 @@ async fn a_new_key_its_store_and_a_replay_are_direct_but_a_large_result_is_not()
     ] {
         let start = monitor.mark();
         let key = format!("size:{size}");
-        let once = site.locks.lock(&key).once(DAY);
+        let once = site.locks.lock(lockruntime::raw(&key)).once(DAY);
         let once = once.on_interrupted(OnInterrupted::Run);
-        let paid = once.run(async { Ok::<_, ()>("x".repeat(size)) }).await;
+        let paid = once.run(async || Ok::<_, ()>("x".repeat(size))).await;
         assert_eq!(paid.unwrap().unwrap().value.len(), size);
         assert_eq!(count_keys(&monitor.since(start)), expected, "{size}");
     }
@@ -167,7 +168,7 @@ async fn calls_share_script_calls_and_each_has_its_own_outcome() {
         for (id, paid) in join_all(calls).await {
             match id {
                 7 => assert_eq!(paid.unwrap(), 1_000),
-                8 => assert!(!paid.unwrap_err().is_retryable()),
+                8 => assert!(!paid.unwrap_err().is_safe_to_retry()),
                 _ => assert_eq!(paid.unwrap(), id + 1),
             }
         }
@@ -183,8 +184,8 @@ async fn each_mark_of_a_group_lasts_for_its_own_time() {
     let start = monitor.mark();
     let calls = (0..30).map(async |id| {
         let (key, life) = (format!("boleto:{id}"), DAY * (1 + id % 3));
-        let left = async { Ok::<_, ()>(site.raw.left(&(wire::queue(&key) + ":m"))) };
-        let once = site.locks.lock(&key).once(life);
+        let left = async || Ok::<_, ()>(site.raw.left(&(wire::queue(&key) + ":m")));
+        let once = site.locks.lock(lockruntime::raw(&key)).once(life);
         let paid = once.on_interrupted(OnInterrupted::Run).run(left).await;
         let left = paid.unwrap().unwrap().value.unwrap();
         assert!(left.abs_diff(life) < DAY / 2, "{left:?} of {life:?}");
@@ -210,7 +211,10 @@ async fn a_delayed_direct_store_does_not_undo_a_forget() {
     pay(&site.locks, KEY, async { 1 }).await.unwrap();
     trap.sprung().await;
     assert!(site.has(":d"), "the watchdog has stored it");
-    assert!(site.locks.forget_result(KEY).await.unwrap());
+    assert_eq!(
+        site.locks.forget_result(KEY).await.unwrap(),
+        lockruntime::Forgotten::Deleted
+    );
 
     let delayed = delayed.lock().unwrap().clone();
     let command = std::iter::once("EVALSHA").chain(delayed.iter().map(String::as_str));
@@ -238,7 +242,10 @@ async fn the_repetition_of_a_store_does_not_undo_a_forget_but_a_first_store_foll
             trap.sprung().await;
             // In the milliseconds after a result's date, the script keeps it.
             tokio::time::sleep(timing::millis(100)).await;
-            assert_eq!(other.forget_result(KEY).await.unwrap(), was_stored);
+            assert_eq!(
+                other.forget_result(KEY).await.unwrap() == lockruntime::Forgotten::Deleted,
+                was_stored
+            );
             if is_evicted {
                 site.raw.run::<()>(&["DEL", &wire::record(KEY)]);
             }
@@ -265,7 +272,10 @@ async fn a_result_that_is_forgotten_while_its_runtime_is_blocked_stays_forgotten
     payment.as_mut().now_or_never();
     timing::block_until("it is stored", timing::timeout(), || site.has(":d"));
     timing::block(timing::millis(10));
-    assert!(futures_executor::block_on(other.forget_result(KEY)).unwrap());
+    assert_eq!(
+        futures_executor::block_on(other.forget_result(KEY)).unwrap(),
+        lockruntime::Forgotten::Deleted
+    );
     timing::block(timing::millis(10));
     payment.await;
     site.repeat_store().await;
@@ -280,9 +290,12 @@ async fn a_slow_repetition_does_not_undo_a_forget_even_while_min_hold_keeps_the_
         connect(&other).await;
         let once = site.locks.lock(KEY).min_hold(min_hold).once(DAY);
         let once = once.on_interrupted(OnInterrupted::Run);
-        once.run(async { Ok::<_, ()>(1) }).await.unwrap().unwrap();
+        once.run(async || Ok::<_, ()>(1)).await.unwrap().unwrap();
         timing::pass(timing::millis(10)).await;
-        assert!(other.forget_result(KEY).await.unwrap());
+        assert_eq!(
+            other.forget_result(KEY).await.unwrap(),
+            lockruntime::Forgotten::Deleted
+        );
         site.proxy.delay(timing::millis(50));
         site.repeat_store().await;
         assert!(!site.has(":d"), "{min_hold:?}");
@@ -331,7 +344,10 @@ async fn calls_that_the_server_refuses_leave_nothing_to_withdraw() {
             if has_once {
                 pay(&site.locks, &key, async { 1 }).await
             } else {
-                site.locks.lock(&key).run(async { 1 }).await
+                site.locks
+                    .lock(lockruntime::raw(&key))
+                    .run(async || 1)
+                    .await
             }
         });
         assert!(join_all(calls).await.iter().all(Result::is_err));
@@ -354,7 +370,11 @@ async fn a_script_that_fails_halfway_leaves_neither_a_mark_nor_a_lock() {
         let indirect = indirect.build().unwrap();
         // A key that has been used takes the general script.
         for key in ["boleto:0", "boleto:1"] {
-            indirect.lock(key).run(async {}).await.unwrap();
+            indirect
+                .lock(lockruntime::raw(key))
+                .run(async || {})
+                .await
+                .unwrap();
         }
         (site.raw).run::<()>(&["ACL", "SETUSER", "default", rule]);
         let calls = (0..32).map(async |id| {
@@ -433,16 +453,19 @@ async fn a_grant_gives_way_to_a_result_that_came_while_it_was_under_way() {
 
 #[tokio::test]
 async fn a_pass_does_not_cover_a_direct_grant_of_the_server_before() {
-    assert_old_grant_is_repeated(OnInterrupted::Refuse).await;
+    assert_old_grant_is_repeated(OnInterrupted::RefuseAfter(
+        lockruntime::EffectStart::AtStartEffect,
+    ))
+    .await;
     // This call doesn't look for its mark, so only the connection can notice the change.
     assert_old_grant_is_repeated(OnInterrupted::Run).await;
 }
 
-async fn assert_old_grant_is_repeated(on_interrupted: OnInterrupted) {
+async fn assert_old_grant_is_repeated(on_interrupted: OnInterrupted<lockruntime::EffectStart>) {
     let durable = RedisServer::start_durable();
-    let site = Site::with(|builder| builder.check_durability(true)).await;
+    let site = Site::with(|builder| builder.durability(lockruntime::Durability::Checked)).await;
     let once = site.locks.lock(KEY).once(DAY);
-    let mut payment = Box::pin(once.on_interrupted(on_interrupted).run(async {
+    let mut payment = Box::pin(once.on_interrupted(on_interrupted).run(async || {
         let is_marked = durable.raw().has(&(wire::queue(KEY) + ":m"));
         Ok::<_, ()>(is_marked)
     }));
@@ -454,8 +477,10 @@ async fn assert_old_grant_is_repeated(on_interrupted: OnInterrupted) {
     site.proxy.cut(Close::Reset);
     let other = async || {
         let once = site.locks.lock("other").once(DAY);
-        let once = once.on_interrupted(OnInterrupted::Refuse);
-        once.run(async { Ok::<_, ()>(()) }).await.is_ok()
+        let once = once.on_interrupted(OnInterrupted::RefuseAfter(
+            lockruntime::EffectStart::AtStartEffect,
+        ));
+        once.run(async || Ok::<_, ()>(())).await.is_ok()
     };
     timing::until_async("the new server has a pass", other).await;
     assert!(payment.await.unwrap().unwrap().value);
@@ -486,14 +511,15 @@ async fn a_dropped_callers_result_does_not_wait_for_its_runtime() {
     let site = Site::start().await;
     let (mut payment, finish) = start_payment(&site.locks).await;
     // Behind two other requests, the store joins a group, which the driver would have to send.
-    let mut others = ["a", "b"].map(|key| Box::pin(site.locks.lock(key).acquire()));
+    let mut others =
+        ["a", "b"].map(|key| Box::pin(site.locks.lock(lockruntime::raw(key)).acquire()));
     assert!(others.iter_mut().all(|it| it.now_or_never().is_none()));
     drop(finish);
     assert!((&mut payment).now_or_never().is_none());
     assert!(!site.has(":d"));
     drop(payment);
     // The watchdog sends this after the store.
-    let stored = futures_executor::block_on(site.locks.stored_result(KEY));
+    let stored = futures_executor::block_on(site.locks.result_ttl(KEY));
     assert!(stored.unwrap().is_some());
 }
 

@@ -36,11 +36,19 @@ async fn yields() {
 async fn everything(locks: LockManager, id: &'static str) {
     let key = format!("boleto:{id}");
     let first = locks.scope(body(id)).await.unwrap();
-    let guard = locks.lock(&key).acquire().await.unwrap();
+    let guard = locks.lock(lockruntime::raw(&key)).acquire().await.unwrap();
     assert!(guard.fencing_token().get() > first);
-    let refused = locks.lock(&key).try_acquire().await.unwrap_err();
+    let refused = locks
+        .lock(lockruntime::raw(&key))
+        .try_acquire()
+        .await
+        .unwrap_err();
     assert!(refused.is_busy(), "{refused}");
-    let late = locks.lock(&key).wait(timing::millis(30)).acquire().await;
+    let late = locks
+        .lock(lockruntime::raw(&key))
+        .wait(timing::millis(30))
+        .acquire()
+        .await;
     assert!(late.unwrap_err().is_busy());
     // waits for the guard, which is dropped meanwhile
     let turn = locks.scope(body(id));
@@ -50,9 +58,13 @@ async fn everything(locks: LockManager, id: &'static str) {
     })
     .await;
     assert!(token.unwrap() > first);
-    let guard = locks.lock(&key).acquire().await.unwrap();
+    let guard = locks.lock(lockruntime::raw(&key)).acquire().await.unwrap();
     guard.release().await.unwrap();
-    locks.lock(&key).run(yields()).await.unwrap();
+    locks
+        .lock(lockruntime::raw(&key))
+        .run(|| yields())
+        .await
+        .unwrap();
 }
 
 fn current_thread() -> Runtime {
@@ -207,7 +219,7 @@ fn a_runtime_that_ends() {
         for locks in [locks.clone(), locks.clone()] {
             let begun = begun.clone();
             runtime.spawn(async move {
-                let body = async {
+                let body = async || {
                     begun.send(()).unwrap();
                     std::future::pending::<()>().await;
                 };

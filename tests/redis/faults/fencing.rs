@@ -18,7 +18,7 @@ async fn take_token(server: &RedisServer, key: &str) -> FencingToken {
     let builder = patient(server.manager_builder()).release_timeout(timing::timeout());
     let locks = builder.build().unwrap();
     connect(&locks).await;
-    let guard = locks.lock(key).acquire().await.unwrap();
+    let guard = locks.lock(lockruntime::raw(key)).acquire().await.unwrap();
     let token = guard.fencing_token();
     guard.release().await.unwrap();
     token

@@ -117,7 +117,7 @@ async fn a_paused_server_does_not_lengthen_the_presence() {
         assert!(left < heartbeat * 32, "{left:?}");
         holder.release().await.unwrap();
     };
-    tokio::join!(lock().run(async {}), check).0.unwrap();
+    tokio::join!(lock().run(async || {}), check).0.unwrap();
     tidy::end(&server, key, heartbeat * 32, 0).await;
 }
 

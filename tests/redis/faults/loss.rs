@@ -34,7 +34,7 @@ async fn an_old_holder_never_releases_the_lock_of_a_new_one() {
         let call = tokio::spawn({
             let (old, key) = (old.clone(), key.clone());
             async move {
-                let body = async {
+                let body = async || {
                     begin.send(()).unwrap();
                     finished.await.unwrap();
                     match end {
@@ -44,13 +44,16 @@ async fn an_old_holder_never_releases_the_lock_of_a_new_one() {
                     }
                 };
                 // so long that the old holder sends no renewal
-                old.lock(&key).lease(timing::long_lease()).run(body).await
+                old.lock(lockruntime::raw(&key))
+                    .lease(timing::long_lease())
+                    .run(body)
+                    .await
             }
         });
         begun.await.unwrap();
         raw.run::<()>(&["DEL", &record]);
         let guard = new
-            .lock(&key)
+            .lock(lockruntime::raw(&key))
             .lease(timing::long_lease())
             .acquire()
             .await
@@ -99,7 +102,7 @@ async fn a_holder_learns_with_its_next_renewal_that_its_lock_was_taken() {
     let record = wire::record("boleto:running-old-holder");
     let (begin, begun) = tokio::sync::oneshot::channel();
     let call = tokio::spawn(async move {
-        let body = async {
+        let body = async || {
             begin.send(()).unwrap();
             std::future::pending::<()>().await;
         };
@@ -150,7 +153,7 @@ async fn a_late_renewal_does_not_revive_a_lost_lock() {
     let call = tokio::spawn({
         let ticks = Arc::clone(&ticks);
         async move {
-            let body = async {
+            let body = async || {
                 loop {
                     ticks.fetch_add(1, Ordering::SeqCst);
                     timing::pass(timing::millis(1)).await;
@@ -170,7 +173,7 @@ async fn a_late_renewal_does_not_revive_a_lost_lock() {
     // when this call gets the lock, the first function must have ended
     let at_entry = near
         .lock("boleto:late-renewal")
-        .run(async { ticks.load(Ordering::SeqCst) })
+        .run(async || ticks.load(Ordering::SeqCst))
         .await
         .unwrap();
     let error = timing::soon("the first call returns", call)
@@ -225,7 +228,7 @@ async fn a_lock_outlives_a_short_pause_of_its_server_but_no_long_one() {
     let call = tokio::spawn({
         let (manager, ticks) = (manager.clone(), Arc::clone(&ticks));
         async move {
-            let body = async {
+            let body = async || {
                 loop {
                     ticks.fetch_add(1, Ordering::SeqCst);
                     timing::pass(timing::millis(1)).await;
@@ -311,7 +314,7 @@ async fn a_key_can_be_locked_again_however_its_lock_ended() {
                 let manager = manager.clone();
                 async move {
                     let lock = manager.lock("boleto:locked-again").wait(timing::timeout());
-                    lock.run(async {}).await
+                    lock.run(async || {}).await
                 }
             };
             let ran = match api {
@@ -348,7 +351,7 @@ async fn a_second_release_leaves_the_new_holder_alone() {
         let lock = manager.lock("boleto:released-twice");
         let guard = match ending {
             "in the body" => {
-                let body = async {
+                let body = async || {
                     let held_lock = lockruntime::current().unwrap();
                     held_lock.release().await.unwrap();
                     other.lock("boleto:released-twice").acquire().await.unwrap()

@@ -21,7 +21,7 @@ async fn one_that_is_lost_takes_no_other_with_it() {
     let mut taking = JoinSet::new();
     for number in 0..LOCKS {
         let (locks, key) = (locks.clone(), key(number));
-        taking.spawn(async move { locks.lock(&key).acquire().await.unwrap() });
+        taking.spawn(async move { locks.lock(lockruntime::raw(&key)).acquire().await.unwrap() });
     }
     let guards = taking.join_all().await;
     timing::pass(lease).await;

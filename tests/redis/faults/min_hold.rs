@@ -58,15 +58,11 @@ async fn a_result_is_stored_again_on_a_server_that_takes_over() {
         .min_hold(HOUR)
         .once(HOUR)
         .on_interrupted(lockruntime::OnInterrupted::Run);
-    request
-        .run(async { Ok::<_, ()>(1) })
-        .await
-        .unwrap()
-        .unwrap();
+    request.run(async || Ok::<_, ()>(1)).await.unwrap().unwrap();
 
     proxy.lead_to(&new.address());
     proxy.cut(Close::Reset);
-    manager.lock("boleto:other").run(async {}).await.unwrap();
+    manager.lock("boleto:other").run(async || {}).await.unwrap();
     let (raw, result) = (new.raw(), format!("{}:d", wire::queue(KEY)));
     timing::block_until("the new server has the result", timing::timeout(), || {
         raw.run::<bool>(&["EXISTS", &result])
@@ -76,7 +72,7 @@ async fn a_result_is_stored_again_on_a_server_that_takes_over() {
         .lock(KEY)
         .once(HOUR)
         .on_interrupted(lockruntime::OnInterrupted::Run)
-        .run(async { Ok::<_, ()>(2) });
+        .run(async || Ok::<_, ()>(2));
     assert_eq!(again.await.unwrap().unwrap().value, 1);
 }
 

@@ -71,7 +71,7 @@ async fn a_value_is_returned_although_the_release_gets_lost() {
     let proxy = Proxy::before(&server.address());
     let manager = server.manager_at(&proxy.address());
     let record = wire::record("boleto:black-holed-end");
-    let body = async {
+    let body = async || {
         proxy.black_hole();
         7
     };

@@ -35,10 +35,10 @@ fn result_of(key: &str) -> String {
 
 async fn pay(locks: &LockManager, key: &str) {
     let paid = locks
-        .lock(key)
+        .lock(lockruntime::raw(key))
         .once(DAY)
         .on_interrupted(lockruntime::OnInterrupted::Run)
-        .run(async { Ok::<_, ()>(1) });
+        .run(async || Ok::<_, ()>(1));
     paid.await.unwrap().unwrap();
 }
 
@@ -181,7 +181,7 @@ async fn a_repeated_release_of_a_waiter_keeps_its_mark() {
     let attempt = tokio::spawn({
         let locks = locks.clone();
         async move {
-            let function = async {
+            let function = async || {
                 started.send(()).unwrap();
                 std::future::pending::<Result<(), ()>>().await
             };
@@ -292,7 +292,7 @@ async fn a_refusing_server_gets_one_request_at_a_time_and_delays_no_shutdown() {
 async fn a_refused_large_result_is_repeated_after_a_longer_pause() {
     let mut server = server_that_needs_a_replica();
     let locks = manager(&server, &server.address());
-    let large = async { Ok::<_, ()>("x".repeat(200_000)) };
+    let large = async || Ok::<_, ()>("x".repeat(200_000));
     locks
         .lock(KEY)
         .once(DAY)
@@ -322,7 +322,10 @@ async fn a_result_that_its_manager_has_forgotten_does_not_return() {
     let locks = manager(&server, &proxy.address());
     connect(&locks).await;
     pay(&locks, KEY).await;
-    assert!(locks.forget_result(KEY).await.unwrap());
+    assert_eq!(
+        locks.forget_result(KEY).await.unwrap(),
+        lockruntime::Forgotten::Deleted
+    );
     repeat_release(&server, &proxy).await;
     assert!(!server.raw().has(&result_of(KEY)));
 }
@@ -350,7 +353,10 @@ async fn a_result_that_an_operator_has_forgotten_does_not_return() {
     // In the milliseconds after a result's date, the script keeps it.
     timing::pass(timing::millis(10)).await;
     let operator = manager(&server, &server.address());
-    assert!(operator.forget_result(KEY).await.unwrap());
+    assert_eq!(
+        operator.forget_result(KEY).await.unwrap(),
+        lockruntime::Forgotten::Deleted
+    );
     repeat_release(&server, &proxy).await;
     assert!(!server.raw().has(&result_of(KEY)));
 }
@@ -361,7 +367,10 @@ async fn a_second_payment_after_forget_is_stored_again_if_a_failover_has_lost_it
     let proxy = Proxy::before(&server.address());
     let operator = manager(&server, &server.address());
     pay(&operator, KEY).await;
-    assert!(operator.forget_result(KEY).await.unwrap());
+    assert_eq!(
+        operator.forget_result(KEY).await.unwrap(),
+        lockruntime::Forgotten::Deleted
+    );
     let locks = manager(&server, &proxy.address());
     pay(&locks, KEY).await;
     server.raw().run::<()>(&["DEL", &result_of(KEY)]);

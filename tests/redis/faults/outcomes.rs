@@ -136,7 +136,7 @@ async fn release_fails(fault: Fault, end: End) {
         let (proxy, key, record) = (Arc::clone(&proxy), key.clone(), record.clone());
         let raw = server.raw();
         async move {
-            let body = async {
+            let body = async || {
                 match fault {
                     Fault::Cut => proxy.refuse(),
                     Fault::Timeout => proxy.black_hole(),
@@ -149,7 +149,7 @@ async fn release_fails(fault: Fault, end: End) {
                 }
             };
             manager
-                .lock(&key)
+                .lock(lockruntime::raw(&key))
                 .lease(timing::long_lease())
                 .run(body)
                 .await
@@ -164,7 +164,7 @@ async fn release_fails(fault: Fault, end: End) {
     if matches!(fault, Fault::NotOwner) {
         assert!(!raw.has(&record));
         other
-            .lock(&key)
+            .lock(lockruntime::raw(&key))
             .try_acquire()
             .await
             .unwrap()
@@ -314,17 +314,17 @@ async fn each_cause_has_its_own_variant() {
     let short = locks.lock(key).lease(Duration::from_millis(1));
     errors.push(short.acquire().await.unwrap_err());
     let raw = server.raw();
-    let lost = locks.lock(key).run(async {
+    let lost = locks.lock(key).run(async || {
         raw.run::<()>(&["DEL", &wire::record(key)]);
         std::future::pending::<()>().await;
     });
     errors.push(timing::soon("the loss is noticed", lost).await.unwrap_err());
     let capped = locks.lock(key).max_hold(timing::millis(50));
-    let capped = capped.run(std::future::pending::<()>());
+    let capped = capped.run(std::future::pending::<()>);
     errors.push(timing::soon("the cap ends it", capped).await.unwrap_err());
     let nested = locks
         .lock(key)
-        .run(async { locks.lock(key).acquire().await.map(drop) });
+        .run(async || locks.lock(key).acquire().await.map(drop));
     errors.push(nested.await.unwrap().unwrap_err());
     errors.push(without_a_manager("each-cause").await.unwrap_err());
 
@@ -332,10 +332,7 @@ async fn each_cause_has_its_own_variant() {
     assert_eq!(variants.len(), errors.len(), "{errors:#?}");
     for error in &errors {
         let whole: &(dyn Error + Send + Sync + 'static) = error;
-        let at_storage = matches!(
-            error,
-            LockError::Backend { .. } | LockError::Permission { .. }
-        );
+        let at_storage = matches!(error, LockError::Backend { .. });
         assert_eq!(whole.source().is_some(), at_storage, "{error:?}");
         let expected = if matches!(error, LockError::InvalidKey { .. }) {
             ""

@@ -119,7 +119,7 @@ async fn a_handoff_wakes_one_waiter_of_five_hundred() {
     for waiter in 0..WAITERS {
         let (manager, entered) = (managers[waiter % 5].clone(), entered.clone());
         waiters.spawn(async move {
-            let body = async { entered.send(()).await };
+            let body = async || entered.send(()).await;
             manager.lock("boleto:one-wakes").run(body).await.unwrap()
         });
     }
@@ -293,7 +293,7 @@ async fn handoff_messages_arrive_again_after_subscriptions_are_cut() {
         );
         waiters.spawn(async move {
             while !over.load(Ordering::SeqCst) {
-                let body = async {
+                let body = async || {
                     entered.fetch_add(1, Ordering::SeqCst);
                     timing::pass(timing::millis(5)).await;
                 };
@@ -346,7 +346,7 @@ async fn a_waiter_whose_ticket_is_deleted_joins_again_at_the_end() {
     for waiter in 0..2 {
         let (far, order) = (far.clone(), Arc::clone(&order));
         waiters.spawn(async move {
-            let body = async { order.lock().unwrap().push(waiter) };
+            let body = async || order.lock().unwrap().push(waiter);
             far.lock("boleto:ticket-deleted").run(body).await.unwrap();
         });
         timing::until("it queues", timing::timeout(), || {
@@ -382,7 +382,7 @@ async fn handoffs_to_others_do_not_change_a_wait() {
         (lock(), SECOND * 7),
     ] {
         let rival = || theirs.manager().lock("boleto:own-wait").wait(SECOND * 60);
-        let rivals = join_all((0..10).map(|_| rival().run(timing::pass(SECOND * 3))));
+        let rivals = join_all((0..10).map(|_| rival().run(|| timing::pass(SECOND * 3))));
         let call = async {
             timing::pass(SECOND).await;
             let start = tokio::time::Instant::now();
@@ -494,7 +494,7 @@ async fn waiters_enter_in_order_if_all_handoff_messages_are_lost() {
         // alternate between the managers, so that every handoff goes to the other one
         let (manager, order) = (managers[waiter % 2].clone(), Arc::clone(&order));
         waiters.spawn(async move {
-            let body = async { order.lock().unwrap().push(waiter) };
+            let body = async || order.lock().unwrap().push(waiter);
             manager.lock("boleto:no-messages").run(body).await.unwrap();
         });
         let queue = wire::queue("boleto:no-messages");

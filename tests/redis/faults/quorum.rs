@@ -99,7 +99,7 @@ async fn take_turns(managers: &[LockManager], key: &'static str, callers: usize,
     };
     let caller = async |locks: &LockManager| {
         while begun.fetch_add(1, Ordering::Relaxed) < turns {
-            timing::soon("its turn", locks.lock(key).run(turn()))
+            timing::soon("its turn", locks.lock(key).run(|| turn()))
                 .await
                 .unwrap();
             timing::pass(timing::millis(3)).await;
@@ -119,7 +119,7 @@ async fn assert_in_order(managers: &[LockManager], key: &'static str) {
     let mut waiters = Vec::new();
     for locks in managers.iter().rev().cycle().take(4) {
         let locks = locks.clone();
-        let token = async { lockruntime::current().unwrap().fencing_token() };
+        let token = async || lockruntime::current().unwrap().fencing_token();
         waiters.push(tokio::spawn(
             async move { locks.lock(key).run(token).await },
         ));

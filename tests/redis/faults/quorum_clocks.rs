@@ -19,7 +19,7 @@ async fn overtake_each_vote(first: Duration, next: fn(u64, u64) -> u64) -> Durat
     }
     let far = masters.fragile_manager();
     masters.connect(&far).await;
-    masters.manager().lock(KEY).run(async {}).await.unwrap();
+    masters.manager().lock(KEY).run(async || {}).await.unwrap();
     let raws: Arc<Vec<Raw>> = Arc::new(masters.servers.iter().map(|it| it.raw()).collect());
     let read_clock = |raw: &Raw| u64::try_from(raw.time().as_micros()).unwrap();
     let mut counters = raws.iter().flat_map(|raw| raw.keys(&format!("*{KEY}*:n")));

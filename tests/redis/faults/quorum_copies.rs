@@ -36,7 +36,7 @@ async fn patient_manager(masters: &Masters) -> LockManager {
 
 /// Acquires a lock, and deletes it on the last of three masters.
 async fn hold_two_of_three(masters: &Masters, locks: &LockManager, key: &str) -> LockGuard {
-    let guard = locks.lock(key).acquire().await.unwrap();
+    let guard = locks.lock(lockruntime::raw(key)).acquire().await.unwrap();
     let raws: Vec<_> = masters.servers.iter().map(|server| server.raw()).collect();
     let has_all = || raws.iter().all(|raw| has_lock_of(raw, &guard));
     timing::until("all have the lock", timing::timeout(), has_all).await;
@@ -253,7 +253,7 @@ async fn many_locks_are_copied_a_few_at_a_time_until_all_are_back() {
     let locks = patient_manager(&masters).await;
     let acquire = async |number: usize| {
         let key = format!("session:copied:{number}");
-        locks.lock(&key).acquire().await.unwrap()
+        locks.lock(lockruntime::raw(&key)).acquire().await.unwrap()
     };
     let guards = join_all((0..600).map(acquire)).await;
     let raws: Vec<_> = masters.servers.iter().map(|server| server.raw()).collect();

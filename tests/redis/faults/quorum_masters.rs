@@ -37,7 +37,7 @@ async fn a_master_that_fails_or_does_not_count_gets_one_warning() {
         }
         if usage == "calls" {
             for _ in 0..20 {
-                locks.lock("boleto:warns").run(async {}).await.unwrap();
+                locks.lock("boleto:warns").run(async || {}).await.unwrap();
             }
         }
         let is_logged = || failure_warnings(&address).len() > before;
@@ -72,9 +72,9 @@ async fn the_warning_and_the_event_about_a_master_quote_no_key() {
         raw.run::<()>(&["SET", &wire::record(KEY), "x", "EX", "3600"]);
         timing::until_async("the master is reported", async || {
             // Only a master that has worked since its last failure gets a new event.
-            locks.lock("cpf:readable").run(async {}).await.unwrap();
+            locks.lock("cpf:readable").run(async || {}).await.unwrap();
             if request == "acquire" {
-                locks.lock(KEY).run(async {}).await.unwrap();
+                locks.lock(KEY).run(async || {}).await.unwrap();
             } else {
                 locks.snapshot(KEY).await.unwrap();
             }
@@ -121,7 +121,11 @@ async fn the_masters_of_a_new_quorum_are_not_reported_as_having_lost_their_data(
     let locks = masters.manager();
     let first_calls = (0..20).map(async |number| {
         let key = format!("boleto:new-quorum:{number}");
-        locks.lock(&key).run(async {}).await.unwrap();
+        locks
+            .lock(lockruntime::raw(&key))
+            .run(async || {})
+            .await
+            .unwrap();
     });
     futures_util::future::join_all(first_calls).await;
     assert_eq!(list_reported(), before);
@@ -148,12 +152,16 @@ async fn one_failed_master_of_three_fails_no_call() {
                 proxy.cut(Close::Reset);
             }
         }
-        let guard = locks.lock(&key).acquire().await.unwrap();
+        let guard = locks.lock(lockruntime::raw(&key)).acquire().await.unwrap();
         let token = guard.fencing_token();
         timing::pass(timing::lease() * 3 / 2).await;
         assert!(guard.is_held(), "{fault}: renewed");
         guard.release().await.unwrap();
-        let guard = locks.lock(&key).try_acquire().await.unwrap();
+        let guard = locks
+            .lock(lockruntime::raw(&key))
+            .try_acquire()
+            .await
+            .unwrap();
         assert!(guard.fencing_token() > token, "{fault}");
         guard.release().await.unwrap();
         // calls don't wait for the failed node, so the warning may come later
@@ -329,7 +337,10 @@ async fn a_master_that_forgot_is_left_out() {
         // the holder has the lock on three masters, and then can't reach any, so that it doesn't notice the loss
         let black_hole = tests::fault::Proxy::black_hole;
         masters.proxies[3..].iter().for_each(black_hole);
-        let guard = first.lock(&key).lease(timing::long_lease()).acquire();
+        let guard = first
+            .lock(lockruntime::raw(&key))
+            .lease(timing::long_lease())
+            .acquire();
         let guard = guard.await.unwrap();
         let is_renewed = || guard.remaining() > timing::long_lease() / 2;
         timing::until("it is renewed", timing::timeout(), is_renewed).await;
@@ -341,9 +352,14 @@ async fn a_master_that_forgot_is_left_out() {
         let start = Instant::now();
         while start.elapsed() < timing::lease() {
             timing::pass(timing::tick()).await;
-            let error = second.lock(&key).try_acquire().await.unwrap_err();
+            let error = second
+                .lock(lockruntime::raw(&key))
+                .try_acquire()
+                .await
+                .unwrap_err();
             assert!(
-                matches!(error, LockError::Busy { .. } | LockError::NoQuorum { .. }),
+                error.is_busy()
+                    || matches!(&error, LockError::Backend { source, .. } if source.kind() == lockruntime::BackendErrorKind::NoQuorum),
                 "{error:?}"
             );
         }
@@ -423,7 +439,8 @@ async fn masters_that_forget_in_turn_are_no_new_quorum() {
             timing::pass(timing::tick()).await;
             let error = second.lock(KEY).try_acquire().await.unwrap_err();
             assert!(
-                matches!(error, LockError::Busy { .. } | LockError::NoQuorum { .. }),
+                error.is_busy()
+                    || matches!(&error, LockError::Backend { source, .. } if source.kind() == lockruntime::BackendErrorKind::NoQuorum),
                 "{error:?}"
             );
         }
@@ -484,7 +501,7 @@ async fn a_request_in_passing_sends_nobody_to_sleep() {
             })
             .await;
             // no request reaches the masters any more, so its locks there end after the presence timeout
-            let (waiter, request) = tokio::join!(locks.lock(key).run(async {}), request);
+            let (waiter, request) = tokio::join!(locks.lock(key).run(async || {}), request);
             waiter.unwrap();
             request.unwrap().unwrap_err();
         }
@@ -554,10 +571,7 @@ async fn a_majority_decides_alone() {
     }
     let error = second.lock(KEY).try_acquire().await.unwrap_err();
     // the second kind of error occurs if both nodes refuse before the third one replies
-    let named = matches!(
-        error,
-        LockError::NoQuorum { .. } | LockError::Backend { .. }
-    );
+    let named = matches!(error, LockError::Backend { .. });
     assert!(
         named && format!("{error:#}").contains("2 are required"),
         "{error:?}"

@@ -57,7 +57,7 @@ impl Queues {
             waiters.spawn(async move {
                 // the limit admits all of them, whatever happens to the queues later
                 let lock = locks.lock(KEY).max_waiters(count.try_into().unwrap());
-                lock.run(async {}).await.unwrap();
+                lock.run(async || {}).await.unwrap();
             });
             let has_it = |raw: &Raw| raw.run::<usize>(&["ZCARD", &queue]) == waiting;
             let waits = || raws.iter().all(has_it);
@@ -175,7 +175,7 @@ async fn second_waiter(queues: &Queues, full: usize) -> JoinHandle<Result<(), Lo
     let locks = manager(&queues.masters.proxied_url());
     queues.masters.connect(&locks).await;
     (0..full).for_each(|master| queues.add_cut_off_waiter(master));
-    tokio::spawn(async move { locks.lock(KEY).max_waiters(2).run(async {}).await })
+    tokio::spawn(async move { locks.lock(KEY).max_waiters(2).run(async || {}).await })
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -257,7 +257,7 @@ async fn the_earliest_waiter_is_cut_off_and_the_others_split_the_rest() {
 async fn a_holder_that_is_still_queued_leaves_the_queue_and_keeps_its_lock() {
     let mut queues = Queues::with_waiters(1).await;
     let locks = queues.holder.clone();
-    (queues.waiters).spawn(async move { locks.lock(KEY).run(async {}).await.unwrap() });
+    (queues.waiters).spawn(async move { locks.lock(KEY).run(async || {}).await.unwrap() });
     let (queue, owner) = (wire::queue(KEY), queues.guard.owner_token().to_string());
     let name = format!("host:1:1:{owner}");
     for raw in &queues.raws {
@@ -312,7 +312,7 @@ async fn all_waiters_get_the_lock_whatever_the_queues_are() {
 async fn assert_in_order(guard: LockGuard, managers: [LockManager; 2], gap: Duration) {
     let mut waiters = Vec::new();
     for locks in managers.clone() {
-        let token = async { lockruntime::current().unwrap().fencing_token() };
+        let token = async || lockruntime::current().unwrap().fencing_token();
         waiters.push(tokio::spawn(
             async move { locks.lock(KEY).run(token).await },
         ));
@@ -356,7 +356,7 @@ async fn calls_keep_their_order_after_the_masters_clocks_are_set_back() {
         }
         // the first call reads the clocks, and the second one uses them
         for _ in 0..2 {
-            old.lock(KEY).run(async {}).await.unwrap();
+            old.lock(KEY).run(async || {}).await.unwrap();
         }
     }
     let lock = old.lock(KEY).lease(timing::long_lease());

@@ -28,7 +28,11 @@ async fn connect_waiter(masters: &Masters) -> LockManager {
 async fn hold_on_two(masters: &Masters, key: &str, lease: Duration) -> LockGuard {
     let holder = masters.manager();
     masters.connect(&holder).await;
-    let guard = holder.lock(key).lease(lease).watchdog(false).acquire();
+    let guard = holder
+        .lock(lockruntime::raw(key))
+        .lease(lease)
+        .watchdog(false)
+        .acquire();
     let guard = guard.await.unwrap();
     for server in &masters.servers {
         let raw = server.raw();
@@ -60,7 +64,7 @@ async fn count_attempts(key: &str, lease: Duration) -> usize {
     };
     let has_heartbeat = || list_verbs().contains(&Verb::Heartbeat);
     tokio::select! {
-        ended = locks.lock(key).acquire() => panic!("{ended:?}"),
+        ended = locks.lock(lockruntime::raw(key)).acquire() => panic!("{ended:?}"),
         _ = timing::until("it sends a heartbeat", timing::timeout(), has_heartbeat) => {}
     }
     let verbs = list_verbs().into_iter();
@@ -164,7 +168,11 @@ async fn a_master_that_never_answers_gets_no_more_requests_until_it_does() {
     masters.proxies[2].flow(Flow::Pass, Flow::Hold);
     let call = async |number: usize| {
         let key = format!("boleto:unanswered:{number}");
-        locks.lock(&key).run(async {}).await.unwrap();
+        locks
+            .lock(lockruntime::raw(&key))
+            .run(async || {})
+            .await
+            .unwrap();
     };
     let call_many = || join_all((0..50).map(call));
     timing::until_async("50 calls send it no vote", async || {

@@ -82,7 +82,7 @@ async fn a_reject_call_ends_and_names_the_silent_majority() {
     let call = locks.lock("boleto:silent-majority").try_acquire();
     let error = timing::soon("it ends before its lease", call).await;
     assert!(
-        matches!(error, Err(LockError::NoQuorum { .. })),
+        matches!(&error, Err(LockError::Backend { source, .. }) if source.kind() == lockruntime::BackendErrorKind::NoQuorum),
         "{error:?}"
     );
 }
@@ -109,8 +109,8 @@ async fn an_open_round_uses_a_master_that_has_recovered() {
 
 fn take_turn(locks: &LockManager, key: &str) -> tokio::task::JoinHandle<FencingToken> {
     let (locks, key) = (locks.clone(), key.to_owned());
-    let token = async { lockruntime::current().unwrap().fencing_token() };
-    tokio::spawn(async move { locks.lock(&key).run(token).await.unwrap() })
+    let token = async || lockruntime::current().unwrap().fencing_token();
+    tokio::spawn(async move { locks.lock(lockruntime::raw(&key)).run(token).await.unwrap() })
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -34,7 +34,10 @@ async fn until_locked(server: &RedisServer, key: &str, is_locked: bool) {
 /// Locks a key. Returns how many of these masters have had a second round for it.
 async fn count_second_rounds(locks: &LockManager, monitors: &[Monitor], key: &str) -> usize {
     let marks: Vec<_> = monitors.iter().map(Monitor::mark).collect();
-    let guard = locks.lock(key).lease(timing::long_lease()).acquire();
+    let guard = locks
+        .lock(lockruntime::raw(key))
+        .lease(timing::long_lease())
+        .acquire();
     let guard = guard.await.unwrap();
     assert!(guard.remaining() > timing::long_lease() / 2);
     let masters = monitors.iter().zip(marks).filter(|(monitor, mark)| {
@@ -269,7 +272,7 @@ async fn callers_that_only_reach_a_minority_starve_nobody() {
     let others = async {
         until_locked(&masters.servers[2], KEY, true).await;
         for _ in 0..20 {
-            locks.lock(KEY).run(async {}).await.unwrap();
+            locks.lock(KEY).run(async || {}).await.unwrap();
             timing::pass(Duration::from_millis(300)).await;
         }
     };
@@ -324,7 +327,7 @@ async fn a_late_copy_of_a_vote_leaves_no_ticket_in_the_queue() {
     let locks = patient_manager(&masters).await;
     masters.fail(0, &locks).await;
     let vote = StuckVote::catch(&masters.proxies[1]);
-    locks.lock(KEY).run(async {}).await.unwrap();
+    locks.lock(KEY).run(async || {}).await.unwrap();
     assert_eq!(vote.deliver(&masters.servers[1]), "OLD");
     assert!(!masters.servers[1].raw().has(&wire::queue(KEY)));
 }

@@ -25,7 +25,7 @@ async fn renewals_go_on_after_a_broken_connection() {
     let (manager, monitor) = (server.manager_at(&proxy.address()), server.monitor());
     let first = manager.lock("boleto:broken-once-first").lease(lease);
     let start = Instant::now();
-    let body = async {
+    let body = async || {
         let held_lock = lockruntime::current().unwrap();
         timing::pass(lease / 6).await;
         proxy.refuse();
@@ -39,7 +39,7 @@ async fn renewals_go_on_after_a_broken_connection() {
     let (begun, mark) = (Instant::now(), monitor.mark());
     let second = manager.lock("boleto:broken-once-second").lease(lease);
     second
-        .run(timing::pass(lease * second_leases))
+        .run(|| timing::pass(lease * second_leases))
         .await
         .unwrap();
     let renewals = wire::renewals(&monitor.since(mark), "boleto:broken-once-second");
@@ -82,7 +82,12 @@ async fn one_process_keeps_a_thousand_locks() {
             let manager = manager.clone();
             batch.spawn(async move {
                 let key = format!("boleto:a-thousand-{number}");
-                manager.lock(&key).lease(lease).acquire().await.unwrap()
+                manager
+                    .lock(lockruntime::raw(&key))
+                    .lease(lease)
+                    .acquire()
+                    .await
+                    .unwrap()
             });
         }
         guards.extend(timing::soon("they are taken", batch.join_all()).await);
@@ -127,12 +132,17 @@ async fn a_function_that_ends_during_a_renewal_returns_its_value_or_a_loss() {
                 let length =
                     (lease / 3).saturating_sub(timing::micros(1_000)) + timing::micros(off);
                 let ended = Arc::new(AtomicU64::new(0));
-                let body = async {
+                let body = async || {
                     timing::pass(length).await;
                     ended.fetch_add(1, Ordering::SeqCst);
                     7
                 };
-                match manager.lock(&key).lease(lease).run(body).await {
+                match manager
+                    .lock(lockruntime::raw(&key))
+                    .lease(lease)
+                    .run(body)
+                    .await
+                {
                     Ok(value) => {
                         assert_eq!((value, ended.load(Ordering::SeqCst)), (7, 1));
                         values.fetch_add(1, Ordering::SeqCst);
@@ -188,7 +198,7 @@ async fn a_loss_ends_only_the_call_that_it_concerns() {
         let manager = manager.clone();
         calls.spawn(async move {
             let key = format!("boleto:one-of-ten-{number}");
-            let call = manager.lock(&key).run(pending::<()>());
+            let call = manager.lock(lockruntime::raw(&key)).run(pending::<()>);
             (number, call.await.unwrap_err())
         });
     }
@@ -242,7 +252,7 @@ async fn the_release_of_a_lost_lock_is_given_up_with_its_lease() {
     let lease = timing::lease();
     let (begin, begun) = tokio::sync::oneshot::channel();
     let call = tokio::spawn(async move {
-        let body = async {
+        let body = async || {
             begin.send(()).unwrap();
             pending::<()>().await;
         };
@@ -305,7 +315,9 @@ async fn the_watchdog_sends_nothing_after_the_last_release() {
                         random.random_range(0..6_000),
                     )
                 };
-                let call = manager.lock(&key).run(timing::pass(timing::micros(body)));
+                let call = manager
+                    .lock(lockruntime::raw(&key))
+                    .run(|| timing::pass(timing::micros(body)));
                 if cancelled {
                     drop(tokio::time::timeout(timing::micros(moment), call).await);
                 } else {
@@ -342,7 +354,7 @@ async fn a_call_that_lost_its_lock_does_not_wait_for_the_release() {
         .release_timeout(timing::timeout() * 2)
         .build()
         .unwrap();
-    let body = async {
+    let body = async || {
         proxy.swallow_requests(|request| Verb::of(request) == Some(Verb::Release));
         raw.run::<()>(&["DEL", &wire::record(key)]);
         // a renewal now, which finds the loss

@@ -6,6 +6,7 @@ use std::time::Duration;
 use lockruntime::{LockError, LockManager, distributed_lock};
 use tests::calls::{connect, patient};
 use tests::direct::warm;
+use tests::lookups::Lookups;
 use tests::{RedisServer, timing, wire};
 
 const DAY: Duration = Duration::from_secs(24 * 60 * 60);
@@ -82,7 +83,7 @@ async fn pay_with_fault(server: &RedisServer, release: Release, fault: &[&str]) 
     let paid = lock
         .once(DAY)
         .on_interrupted(lockruntime::OnInterrupted::Run)
-        .run(async {
+        .run(async || {
             if release == Release::Late {
                 server.raw().run::<()>(&["DEL", &wire::record(KEY)]);
             }
@@ -141,7 +142,7 @@ async fn a_foreign_value_in_place_of_the_labels_is_never_deleted() {
     for release in RELEASES {
         let server = RedisServer::start();
         let locks = pay_with_fault(&server, release, &plant).await;
-        assert!(locks.stored_result(KEY).await.unwrap().is_some());
+        assert!(locks.result_ttl(KEY).await.unwrap().is_some());
         locks.forget_result(KEY).await.unwrap_err();
         assert_intact(&server);
     }

@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use lockruntime::backend::memory::MemoryBackend;
 use lockruntime::backend::{
-    AcquireReply, AcquireRequest, Backend, BackendError, BoxFuture, Capabilities, HeartbeatReply,
-    HeartbeatRequest, Notifier, ReleaseRequest, Released, RenewRequest, Renewed, Replies, Snapshot,
-    WithdrawRequest, Withdrawn,
+    AcquireReply, AcquireRequest, Backend, BackendError, BoxFuture, Capabilities, Entry,
+    HeartbeatReply, HeartbeatRequest, Notifier, ReleaseRequest, Released, RenewRequest, Renewed,
+    Replaced, Replacement, Replies, Snapshot, WithdrawRequest, Withdrawn,
 };
 use lockruntime::{LockError, LockManager, OnInterrupted};
 use tests::direct::warm;
@@ -34,7 +34,7 @@ async fn serve_a_long_queue(is_direct: bool) {
         .lock("boleto:long")
         .once(DAY)
         .on_interrupted(OnInterrupted::Run)
-        .run(async {
+        .run(async || {
             begun.notify_one();
             let queue = wire::queue("boleto:long");
             timing::until("all wait", timing::timeout(), || {
@@ -58,7 +58,7 @@ async fn serve_a_long_queue(is_direct: bool) {
                     .lock("boleto:long")
                     .once(DAY)
                     .on_interrupted(OnInterrupted::Run)
-                    .run(async { Ok::<_, ()>(2) })
+                    .run(async || Ok::<_, ()>(2))
                     .await
             });
         }
@@ -86,7 +86,7 @@ async fn serve_a_long_queue(is_direct: bool) {
 async fn a_result_that_may_not_be_stored_is_stored_when_the_right_is_back() {
     let server = RedisServer::start();
     let (manager, raw) = (server.manager(), server.raw());
-    let function = async {
+    let function = async || {
         raw.run::<()>(&["ACL", "SETUSER", "default", "-evalsha", "-eval"]);
         Ok::<_, ()>(1)
     };
@@ -106,7 +106,7 @@ async fn a_result_that_may_not_be_stored_is_stored_when_the_right_is_back() {
         .lock("boleto:refused")
         .once(DAY)
         .on_interrupted(OnInterrupted::Run);
-    let again = again.run(async { Ok::<_, ()>(2) }).await;
+    let again = again.run(async || Ok::<_, ()>(2)).await;
     assert_eq!(again.unwrap().unwrap().value, 1);
 }
 
@@ -125,7 +125,7 @@ async fn a_value_that_ends_each_connection_is_left_out() {
         .lock("boleto:large")
         .once(DAY)
         .on_interrupted(OnInterrupted::Run);
-    let first = first.run(async { Ok::<_, ()>(large.clone()) }).await;
+    let first = first.run(async || Ok::<_, ()>(large.clone())).await;
     assert_eq!(first.unwrap().unwrap().value, large);
     // it returns when the manager has nothing left to send
     timing::soon("the release is confirmed", manager.shutdown(DAY)).await;
@@ -134,7 +134,7 @@ async fn a_value_that_ends_each_connection_is_left_out() {
         .lock("boleto:large")
         .once(DAY)
         .on_interrupted(OnInterrupted::Run);
-    let again = again.run(async { Ok::<_, ()>(String::new()) }).await;
+    let again = again.run(async || Ok::<_, ()>(String::new())).await;
     assert!(
         matches!(again, Err(LockError::NoResult { .. })),
         "{again:?}"
@@ -181,6 +181,18 @@ impl Backend for WithoutMarks {
         self.0.withdraw(request)
     }
 
+    fn read_result(&self, record: &str) -> BoxFuture<Result<Option<Entry>, BackendError>> {
+        self.0.read_result(record)
+    }
+
+    fn replace_result(
+        &self,
+        record: &str,
+        replacement: Replacement,
+    ) -> BoxFuture<Result<Replaced, BackendError>> {
+        self.0.replace_result(record, replacement)
+    }
+
     fn snapshot(&self, record: &str) -> BoxFuture<Result<Snapshot, BackendError>> {
         self.0.snapshot(record)
     }
@@ -196,14 +208,16 @@ async fn a_backend_without_marks_keeps_once_and_cannot_refuse() {
         .lock("boleto:42")
         .once(DAY)
         .on_interrupted(OnInterrupted::Run);
-    let refusing = request.clone().on_interrupted(OnInterrupted::Refuse);
-    let refused = refusing.run(async { Ok::<_, ()>(0) }).await;
+    let refusing = request.clone().on_interrupted(OnInterrupted::RefuseAfter(
+        lockruntime::EffectStart::AtStartEffect,
+    ));
+    let refused = refusing.run(async || Ok::<_, ()>(0)).await;
     assert!(
         matches!(refused, Err(LockError::Unsupported { .. })),
         "{refused:?}"
     );
     for value in [1, 2] {
-        let paid = request.clone().run(async { Ok::<_, ()>(value) }).await;
+        let paid = request.clone().run(async || Ok::<_, ()>(value)).await;
         assert_eq!(paid.unwrap().unwrap().value, 1);
     }
 }
@@ -216,12 +230,12 @@ async fn a_release_timeout_of_zero_fails_no_call() {
         .release_timeout(Duration::ZERO)
         .build()
         .unwrap();
-    manager.lock("boleto:first").run(async {}).await.unwrap();
+    manager.lock("boleto:first").run(async || {}).await.unwrap();
     drop(manager.lock("boleto:reject").try_acquire().await.unwrap());
     assert_eq!(
         manager
             .lock("boleto:skip")
-            .run_or_skip(async { 1 })
+            .run_or_skip(async || 1)
             .await
             .unwrap(),
         Some(1)

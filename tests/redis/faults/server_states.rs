@@ -22,7 +22,7 @@ async fn hangs_no_longer_than_its_limit(what: &str, address: &str) {
     let call = locks
         .lock("boleto:server-down")
         .wait(wait)
-        .run(async { ran.store(true, Ordering::SeqCst) });
+        .run(async || ran.store(true, Ordering::SeqCst));
     let error = timing::soon("the call returns", call).await.unwrap_err();
     let taken = start.elapsed();
     assert!(
@@ -34,7 +34,7 @@ async fn hangs_no_longer_than_its_limit(what: &str, address: &str) {
         matches!(&error, LockError::Backend { source, .. } if source.kind().is_transient()),
         "{what}: {error:?}"
     );
-    assert!(error.is_retryable() && format!("{error:#}").contains(address));
+    assert!(error.is_safe_to_retry() && format!("{error:#}").contains(address));
     assert!(!ran.load(Ordering::SeqCst), "{what}: the body ran");
     // a call in reject mode doesn't wait either
     let reject = timing::soon("it returns", locks.lock("boleto:server-down").try_acquire())
@@ -103,7 +103,7 @@ async fn flushed_scripts_are_sent_again_and_fail_no_call() {
         );
         callers.spawn(async move {
             while Instant::now() < stop {
-                let body = async {
+                let body = async || {
                     assert!(!inside.swap(true, Ordering::SeqCst));
                     timing::pass(timing::micros(300)).await;
                     inside.store(false, Ordering::SeqCst);
@@ -125,7 +125,7 @@ async fn flushed_scripts_are_sent_again_and_fail_no_call() {
             let lock = locks
                 .lock("boleto:scripts-flushed-held")
                 .lease(timing::short_lease());
-            lock.run(body).await
+            lock.run(|| body).await
         })
     };
     let before = raw.calls("eval");
@@ -173,23 +173,35 @@ async fn restarts_empty(protocol: u32) {
     let first = {
         let (one, key) = (one.clone(), key.to_owned());
         tokio::spawn(async move {
-            let body = async {
+            let body = async || {
                 let token = lockruntime::current().unwrap().fencing_token();
                 begun.send(token).unwrap();
                 std::future::pending::<()>().await;
             };
-            one.lock(&key).run(body).await
+            one.lock(lockruntime::raw(&key)).run(body).await
         })
     };
     let token = timing::soon("the first enters", begins).await.unwrap();
     // connect before the server goes down, because calls don't wait for a server that has never replied
-    assert!(two.lock(key).try_acquire().await.unwrap_err().is_busy());
+    assert!(
+        two.lock(lockruntime::raw(key))
+            .try_acquire()
+            .await
+            .unwrap_err()
+            .is_busy()
+    );
     let second = {
         let (two, key) = (two.clone(), key.to_owned());
-        tokio::spawn(async move { two.lock(&key).acquire().await.unwrap() })
+        tokio::spawn(async move { two.lock(lockruntime::raw(&key)).acquire().await.unwrap() })
     };
     timing::soon("the second queues", async {
-        while one.snapshot(key).await.unwrap().waiting.is_empty() {
+        while one
+            .snapshot(lockruntime::raw(key))
+            .await
+            .unwrap()
+            .waiting
+            .is_empty()
+        {
             tokio::task::yield_now().await;
         }
     })
@@ -234,13 +246,13 @@ async fn an_evicted_lock_is_reported_as_such() {
     let call = {
         let locks = locks.clone();
         tokio::spawn(async move {
-            let body = async {
+            let body = async || {
                 begun
                     .send(lockruntime::current().unwrap().fencing_token())
                     .unwrap();
                 std::future::pending::<()>().await;
             };
-            locks.lock(key).run(body).await
+            locks.lock(lockruntime::raw(key)).run(body).await
         })
     };
     let token = timing::soon("the body begins", begins).await.unwrap();
@@ -258,7 +270,11 @@ async fn an_evicted_lock_is_reported_as_such() {
     );
     // other keys may be evicted too, including the counter
     raw.run::<()>(&["FLUSHALL"]);
-    let guard = locks.lock(key).try_acquire().await.unwrap();
+    let guard = locks
+        .lock(lockruntime::raw(key))
+        .try_acquire()
+        .await
+        .unwrap();
     assert!(guard.fencing_token() > token);
     guard.release().await.unwrap();
     // two warnings: the policy, and the lost lock

@@ -51,7 +51,7 @@ async fn calls_with_several_keys_exclude_each_other_and_leave_nothing() {
                     (keys, wait, cancel)
                 };
                 let names: std::collections::HashSet<_> = keys.iter().cloned().collect();
-                let body = async {
+                let body = async || {
                     for name in &names {
                         let before = inside[name].fetch_add(1, Ordering::SeqCst);
                         assert_eq!(before, 0, "another body has {name}");
@@ -59,7 +59,7 @@ async fn calls_with_several_keys_exclude_each_other_and_leave_nothing() {
                     let _leave = Leave(&inside, &names);
                     timing::pass(timing::millis(2)).await;
                 };
-                let call = manager.lock_all(keys.iter().map(String::as_str));
+                let call = manager.lock_all(keys.iter().map(lockruntime::raw));
                 let call = call.wait(wait).run(body);
                 let outcome = match cancel {
                     None => Some(call.await),
@@ -121,7 +121,7 @@ async fn not_even_for_a_moment(server: &RedisServer, managers: &[LockManager; 2]
     let call = tokio::spawn({
         let (manager, begun) = (managers[0].clone(), Arc::clone(&begun));
         async move {
-            let body = async {
+            let body = async || {
                 begun.notify_one();
                 taken_over.await.unwrap();
                 // a renewal now, which finds the loss

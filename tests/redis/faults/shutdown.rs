@@ -16,7 +16,7 @@ async fn a_shutdown_without_budget_stops_bodies() {
     let call = {
         let locks = locks.clone();
         tokio::spawn(async move {
-            let body = async {
+            let body = async || {
                 begun.send(()).expect("the test waits for it");
                 std::future::pending::<()>().await;
             };
@@ -68,7 +68,7 @@ async fn nobody_enters_while_a_stopped_function_cleans_up() {
             if !shutdown {
                 request = request.max_hold(timing::lease() / 2);
             }
-            let function = async move {
+            let function = async move || {
                 let _cleanup = cleanup;
                 begun.send(()).expect("the test waits for it");
                 std::future::pending::<()>().await;
@@ -79,9 +79,7 @@ async fn nobody_enters_while_a_stopped_function_cleans_up() {
         if shutdown {
             locks.shutdown(Duration::ZERO).await;
         }
-        let next = other
-            .lock("k")
-            .run(async { cleaned.load(Ordering::SeqCst) });
+        let next = other.lock("k").run(async || cleaned.load(Ordering::SeqCst));
         let was_cleaned = timing::soon("the next call runs", next).await.unwrap();
         assert!(was_cleaned, "two at once; shutdown: {shutdown}");
         call.await.unwrap().unwrap_err();

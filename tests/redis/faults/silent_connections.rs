@@ -114,8 +114,10 @@ async fn a_request_that_arrives_after_a_shutdown_leaves_no_mark() {
             .lock("boleto:deployed")
             .once(timing::long_lease())
             .on_interrupted(OnInterrupted::Run);
-        let once = once.on_interrupted(OnInterrupted::Refuse);
-        once.run(async { Ok::<_, ()>(()) }).await
+        let once = once.on_interrupted(OnInterrupted::RefuseAfter(
+            lockruntime::EffectStart::AtStartEffect,
+        ));
+        once.run(async || Ok::<_, ()>(())).await
     };
     // A call without a result loads the scripts, so that the delayed request can run.
     let warm_up = paths
@@ -123,7 +125,7 @@ async fn a_request_that_arrives_after_a_shutdown_leaves_no_mark() {
         .lock("boleto:warm")
         .once(timing::long_lease())
         .on_interrupted(OnInterrupted::Run);
-    let failed = warm_up.run(async { Err::<(), _>(()) }).await;
+    let failed = warm_up.run(async || Err::<(), _>(())).await;
     assert!(failed.unwrap().is_err());
 
     let mut sent = paths.delay_from(|request| Verb::of(request) == Some(Verb::Acquire));
@@ -153,7 +155,7 @@ async fn a_shutdown_stores_a_result_although_a_spare_hangs() {
         .once(timing::long_lease())
         .on_interrupted(OnInterrupted::Run);
     let mut first_spare = None;
-    let pay = async {
+    let pay = async || {
         proxy.forget(None);
         first_spare = Some(proxy.swallow_request(|request| request.is("HELLO"), None));
         Ok::<_, ()>(1)
@@ -168,7 +170,7 @@ async fn a_shutdown_stores_a_result_although_a_spare_hangs() {
         .lock("boleto:last")
         .once(timing::long_lease())
         .on_interrupted(OnInterrupted::Run);
-    let done = retry.run(async { Ok::<_, ()>(2) }).await;
+    let done = retry.run(async || Ok::<_, ()>(2)).await;
     assert_eq!(done.unwrap().unwrap().value, 1);
 }
 
@@ -183,7 +185,7 @@ async fn time_behind(
     let start = Instant::now();
     let behind = async {
         sent.recv().await;
-        let call = paths.locks.lock("boleto:behind").run(async {});
+        let call = paths.locks.lock("boleto:behind").run(async || {});
         call.await.unwrap();
         start.elapsed()
     };
@@ -200,7 +202,7 @@ async fn calls_behind_a_large_result_leave_it_time_for_a_slow_network() {
             .lock("boleto:large")
             .once(timing::long_lease() * 2)
             .on_interrupted(OnInterrupted::Run);
-        let done = once.run(async { Ok::<_, ()>("x".repeat(250_000)) }).await;
+        let done = once.run(async || Ok::<_, ()>("x".repeat(250_000))).await;
         assert_eq!(done.unwrap().unwrap().replayed, is_replay);
     };
     let stores: fn(&Request) -> bool = tests::direct::is_store;

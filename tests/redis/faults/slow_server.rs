@@ -37,13 +37,13 @@ async fn call(
     work: impl Future<Output = ()>,
 ) -> Result<(), LockError> {
     if !has_once {
-        return locks.lock(key).run(work).await;
+        return locks.lock(lockruntime::raw(key)).run(|| work).await;
     }
     let once = locks
-        .lock(key)
+        .lock(lockruntime::raw(key))
         .once(timing::long_lease())
         .on_interrupted(lockruntime::OnInterrupted::Run);
-    once.run(work.map(Ok::<(), ()>)).await.map(drop)
+    once.run(|| work.map(Ok::<(), ()>)).await.map(drop)
 }
 
 /// Stalls the server during a call's acquire request, and again during its release.
@@ -123,7 +123,10 @@ async fn a_stall_opens_spares_and_keeps_the_old_connection() {
     let (mut server, key) = (RedisServer::start(), "boleto:slow-spare");
     let raw = server.raw();
     let locks = builder(&server.url()).direct(false).build().unwrap();
-    let holder = locks.lock(key).wait(timing::timeout()).acquire();
+    let holder = locks
+        .lock(lockruntime::raw(key))
+        .wait(timing::timeout())
+        .acquire();
     let holder = holder.await.unwrap();
     let subscribers = || {
         let list: String = raw.run(&["CLIENT", "LIST", "TYPE", "pubsub"]);
@@ -140,7 +143,8 @@ async fn a_stall_opens_spares_and_keeps_the_old_connection() {
         holder.release().await.unwrap();
         (old, opened)
     };
-    let (outcome, (old, opened)) = tokio::join!(locks.lock(key).run(async {}), stall);
+    let (outcome, (old, opened)) =
+        tokio::join!(locks.lock(lockruntime::raw(key)).run(async || {}), stall);
     outcome.unwrap();
     assert!(statistic(&raw, "total_connections_received") > opened);
     timing::until("only the old one is left", timing::timeout(), || {
@@ -155,10 +159,14 @@ async fn a_dead_connection_is_replaced_even_if_nothing_is_at_stake() {
     let proxy = Proxy::before(&server.address());
     let builder = builder(&server.url_at(&proxy.address()));
     let locks = builder.lease(Duration::from_secs(3_600)).build().unwrap();
-    let guard = locks.lock(key).wait(timing::timeout()).acquire().await;
+    let guard = locks
+        .lock(lockruntime::raw(key))
+        .wait(timing::timeout())
+        .acquire()
+        .await;
     guard.unwrap().release().await.unwrap();
     proxy.forget(None);
-    let call = locks.lock(key).run(async {});
+    let call = locks.lock(lockruntime::raw(key)).run(async || {});
     timing::soon("the call gets its lock", call).await.unwrap();
 }
 
@@ -169,20 +177,31 @@ async fn calls_end_with_their_limits_in_a_stall_and_get_no_lock_afterwards() {
     let monitor = server.monitor();
     let builder = builder(&server.url()).lease(Duration::from_secs(3_600));
     let locks = builder.build().unwrap();
-    let guard = locks.lock(key).wait(timing::timeout()).acquire().await;
+    let guard = locks
+        .lock(lockruntime::raw(key))
+        .wait(timing::timeout())
+        .acquire()
+        .await;
     guard.unwrap().release().await.unwrap();
     let mark = monitor.mark();
     server.pause();
 
-    let waits = locks.lock(key).wait(Duration::from_secs(2)).acquire();
+    let waits = locks
+        .lock(lockruntime::raw(key))
+        .wait(Duration::from_secs(2))
+        .acquire();
     let first = timing::soon("its wait ends", waits).await;
-    let second = timing::soon("its second ends", locks.lock(key).try_acquire()).await;
+    let second = timing::soon(
+        "its second ends",
+        locks.lock(lockruntime::raw(key)).try_acquire(),
+    )
+    .await;
     server.resume();
 
     for error in [first.unwrap_err(), second.unwrap_err()] {
         assert!(matches!(error, LockError::Backend { .. }), "{error}");
     }
-    locks.snapshot(key).await.unwrap();
+    locks.snapshot(lockruntime::raw(key)).await.unwrap();
     assert_eq!(executed(&monitor.since(mark), Verb::Acquire), 1);
     assert!(!was_granted(&monitor.since(mark), key));
 }
@@ -197,7 +216,11 @@ async fn the_lock_of_a_dropped_call_is_withdrawn_however_late_its_request_arrive
     front.lead_to(&old_path.address());
     let builder = builder(&server.url_at(&front.address())).direct(false);
     let locks = builder.lease(Duration::from_secs(3_600)).build().unwrap();
-    let guard = locks.lock(key).wait(timing::timeout()).acquire().await;
+    let guard = locks
+        .lock(lockruntime::raw(key))
+        .wait(timing::timeout())
+        .acquire()
+        .await;
     guard.unwrap().release().await.unwrap();
     front.heal();
     old_path.flow(Flow::Hold, Flow::Pass);
@@ -211,7 +234,7 @@ async fn the_lock_of_a_dropped_call_is_withdrawn_however_late_its_request_arrive
         false
     });
     tokio::select! {
-        acquired = locks.lock(key).acquire() => panic!("{acquired:?}"),
+        acquired = locks.lock(lockruntime::raw(key)).acquire() => panic!("{acquired:?}"),
         _ = is_sent.recv() => {}
     }
     let withdrawals = || executed(&monitor.since(mark), Verb::Withdraw);

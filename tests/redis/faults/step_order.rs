@@ -165,7 +165,7 @@ async fn a_waiter_gets_heartbeats_during_its_own_event() {
         timing::block_until("a heartbeat is sent", timing::timeout(), has_heartbeat);
         drop((blocked, holder));
     });
-    site.locks.lock(KEY).run(async {}).await.unwrap();
+    site.locks.lock(KEY).run(async || {}).await.unwrap();
     observer.join().unwrap();
 }
 
@@ -202,7 +202,7 @@ async fn a_shutdown_waits_for_the_last_event_of_a_call() {
         timing::block(timing::moment());
         report.send((shutdown.is_finished(), shutdown)).unwrap();
     }));
-    site.locks.lock(KEY).run(async {}).await.unwrap();
+    site.locks.lock(KEY).run(async || {}).await.unwrap();
     let (was_finished, shutdown) = reported.recv_timeout(timing::timeout()).unwrap();
     assert!(!was_finished);
     timing::block_until("it ends", timing::timeout(), || shutdown.is_finished());

@@ -93,7 +93,7 @@ async fn a_quorum_that_only_votes_starts_nothing() {
     let traps: Vec<_> = proxies.map(|it| it.swallow_requests(is_renewal)).collect();
     let lock = locks.lock("boleto:whole-votes").lease(timing::long_lease());
     let error = lock.wait(timing::lease()).acquire().await.unwrap_err();
-    assert!(error.is_retryable(), "{error}");
+    assert!(error.is_safe_to_retry(), "{error}");
     assert!(traps.iter().any(tests::fault::Trap::is_sprung));
 }
 

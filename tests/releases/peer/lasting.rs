@@ -3,6 +3,7 @@
 use lockruntime::{LockError, LockManager, ResultLookup, distributed_lock};
 use serde_json::{Value, json};
 
+use crate::api;
 use crate::once::{Receipt, charge, pay};
 
 #[distributed_lock(
@@ -25,7 +26,7 @@ pub(crate) async fn erase(manager: &LockManager, id: &str) -> Value {
     pay(manager, "function", id, "100").await;
     let key = format!("order:{id}");
     let erase = |receipt: &mut Receipt| receipt.payee.clear();
-    let updated = manager.update_result(&*key, erase).await;
+    let updated = manager.update_result(api::raw(&key), erase).await;
     assert!(matches!(updated, Ok(ResultLookup::Found(_))));
     pay(manager, "function", id, "100").await
 }
@@ -34,5 +35,10 @@ pub(crate) async fn erase(manager: &LockManager, id: &str) -> Value {
 pub(crate) async fn undo(manager: &LockManager, id: &str) -> Value {
     pay(manager, "function", id, "100").await;
     let key = format!("order:{id}");
-    json!(manager.forget_result(&key).await.expect("a reply"))
+    json!(api::is_deleted(
+        manager
+            .forget_result(api::raw(&key))
+            .await
+            .expect("a reply")
+    ))
 }

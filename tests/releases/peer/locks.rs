@@ -10,6 +10,8 @@ use serde_json::{Value, json};
 use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
 
+use crate::api;
+
 pub(crate) const LEASE: Duration = Duration::from_secs(600);
 
 #[distributed_lock(key = "boleto:<id>", lease = "10m")]
@@ -41,7 +43,7 @@ async fn locked<F: Future<Output = ()>>(
     body: impl FnOnce(u64) -> F,
 ) -> Result<(), LockError> {
     let key = format!("boleto:{id}");
-    let request = manager.lock(&key).lease(LEASE);
+    let request = manager.lock(api::raw(&key)).lease(LEASE);
     let request = match api {
         "function" => return function(id, async { body(current_token()).await }).await,
         "method" => {
@@ -102,7 +104,14 @@ impl Calls {
     /// Starts a call, and answers when the queue has grown.
     pub(crate) async fn queue(&mut self, name: &str, api: &str, id: &str) -> Value {
         let (manager, key) = (self.manager.clone(), format!("boleto:{id}"));
-        let waiting = async || manager.snapshot(&key).await.expect("a reply").waiting.len();
+        let waiting = async || {
+            manager
+                .snapshot(api::raw(&key))
+                .await
+                .expect("a reply")
+                .waiting
+                .len()
+        };
         let before = waiting().await;
         self.start(name, api, id);
         while waiting().await <= before {
@@ -136,7 +145,7 @@ impl Calls {
     /// Answers with a fencing token, or with "busy".
     pub(crate) async fn try_lock(&self, id: &str) -> Value {
         let key = format!("boleto:{id}");
-        match self.manager.lock(&key).try_acquire().await {
+        match self.manager.lock(api::raw(&key)).try_acquire().await {
             Ok(guard) => {
                 let token = guard.fencing_token().get();
                 guard.release().await.expect("a release");

@@ -3,9 +3,11 @@
 //! It takes its storage from `LOCK_URL`, and the database of its transactions from `DATABASE_URL`. At the end of its input it exits without
 //! releasing its locks, like a process that crashes.
 
+mod api;
 mod declarations;
 mod http;
 mod invoices;
+mod keys;
 mod lasting;
 mod locks;
 mod marks;
@@ -54,8 +56,9 @@ async fn main() {
             ["marked"] => marks::list(&manager).await,
             ["forget", id] => marks::forget(&manager, id).await,
             ["pay-in", environment, id] => declarations::pay(environment, id).await,
-            ["lose", environment] => declarations::lose(environment).await,
-            ["resume", environment] => declarations::resume(environment),
+            ["init", environment] => declarations::init(environment),
+            ["pay-by", way, id] => keys::pay(&manager, way, id).await,
+            ["hold-by", way, id] => keys::hold(&manager, way, id).await,
             ["erase", id] => lasting::erase(&manager, id).await,
             ["undo", id] => lasting::undo(&manager, id).await,
             ["migrate", url] => transaction::migrate(url).await,

@@ -8,6 +8,7 @@ use serde_json::{Value, json};
 use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
 
+use crate::api;
 use crate::locks::LEASE;
 use crate::once::DAY;
 use crate::transaction::DB;
@@ -22,11 +23,11 @@ pub(crate) struct Attempts {
 async fn attempt(
     manager: &LockManager,
     (api, id): (&str, &str),
-    on_interrupted: OnInterrupted,
+    on_interrupted: api::Choice,
     body: impl Future<Output = ()>,
 ) -> Result<Done<bool>, LockError> {
     let key = format!("order:{id}");
-    let once = manager.lock(&key).lease(LEASE).once(DAY);
+    let once = manager.lock(api::raw(&key)).lease(LEASE).once(DAY);
     let once = once.on_interrupted(on_interrupted);
     let function = async {
         body.await;
@@ -34,7 +35,7 @@ async fn attempt(
         Ok(lock.was_interrupted())
     };
     match api {
-        "guard" => once.run(function).await?,
+        "guard" => once.run(api::work(function)).await?,
         "transaction" => once.transaction(&*DB, async |_| function.await).await?,
         _ => panic!("unknown API: {api}"),
     }
@@ -64,7 +65,12 @@ impl Attempts {
     pub(crate) async fn interrupt(&mut self, id: &str) -> Value {
         self.running.remove(id).expect("a known call").abort();
         let key = format!("order:{id}");
-        let snapshot = async || self.manager.snapshot(&key).await.expect("a reply");
+        let snapshot = async || {
+            self.manager
+                .snapshot(api::raw(&key))
+                .await
+                .expect("a reply")
+        };
         while snapshot().await.held.is_some() {
             tokio::time::sleep(Duration::from_millis(2)).await;
         }
@@ -74,7 +80,7 @@ impl Attempts {
     /// Answers with "interrupted", or with the result and whether the function ran.
     pub(crate) async fn retry(&self, api: &str, id: &str, on_interrupted: &str) -> Value {
         let on_interrupted = match on_interrupted {
-            "refuse" => OnInterrupted::Refuse,
+            "refuse" => api::REFUSE,
             "run" => OnInterrupted::Run,
             _ => panic!("neither refuse nor run: {on_interrupted}"),
         };
@@ -94,12 +100,15 @@ pub(crate) async fn time_out(
     ttl: Duration,
 ) -> Value {
     let key = format!("order:{id}");
-    let once = manager.lock(&key).once(ttl).fingerprint(amount);
+    let once = manager.lock(api::raw(&key)).once(ttl).fingerprint(amount);
     let charge = async {
         lockruntime::start_effect();
         Err::<bool, _>("timed out")
     };
-    let outcome = once.on_interrupted(OnInterrupted::Run).run(charge).await;
+    let outcome = once
+        .on_interrupted(OnInterrupted::Run)
+        .run(api::work(charge))
+        .await;
     json!(outcome.expect("the function runs").err())
 }
 
@@ -111,5 +120,10 @@ pub(crate) async fn list(manager: &LockManager) -> Value {
 
 pub(crate) async fn forget(manager: &LockManager, id: &str) -> Value {
     let key = format!("order:{id}");
-    json!(manager.forget_result(&key).await.expect("a reply"))
+    json!(api::is_deleted(
+        manager
+            .forget_result(api::raw(&key))
+            .await
+            .expect("a reply")
+    ))
 }

@@ -8,6 +8,7 @@ use lockruntime::{LockError, LockManager, distributed_lock};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
+use crate::api;
 use crate::transaction::{DB, book};
 
 pub(crate) const DAY: Duration = Duration::from_secs(24 * 60 * 60);
@@ -121,17 +122,17 @@ pub(crate) async fn pay(manager: &LockManager, api: &str, id: &str, amount: &str
             let key = format!("order:{id}");
             let ttl = if api == "forever" { Duration::MAX } else { DAY };
             let once = manager
-                .lock(&key)
+                .lock(api::raw(&key))
                 .once(ttl)
                 .on_interrupted(lockruntime::OnInterrupted::Run);
             let charge = async { Ok::<_, LockError>(charge(number)) };
-            let done = once.fingerprint(amount).run(charge).await;
+            let done = once.fingerprint(amount).run(api::work(charge)).await;
             done.and_then(|done| Ok(Some(done?.value)))
         }
         "transaction" => transaction(&DB, id, number).await.map(Some),
         "closure" => {
             let key = format!("order:{id}");
-            let once = manager.lock(&key).once(DAY).fingerprint(amount);
+            let once = manager.lock(api::raw(&key)).once(DAY).fingerprint(amount);
             let done = once.transaction(&*DB, async |tx| {
                 book(tx, id).await;
                 Ok::<_, LockError>(charge(number))
@@ -140,7 +141,7 @@ pub(crate) async fn pay(manager: &LockManager, api: &str, id: &str, amount: &str
         }
         "ended" => {
             let key = format!("order:{id}");
-            let once = manager.lock(&key).once(DAY).fingerprint(amount);
+            let once = manager.lock(api::raw(&key)).once(DAY).fingerprint(amount);
             let done = once.transaction(&*DB, async |tx| {
                 book(tx, id).await;
                 let commit = sqlx::query("COMMIT").execute(tx).await;

@@ -4,6 +4,7 @@ use lockruntime::{Claimed, LockError, LockManager, distributed_lock};
 use serde_json::{Value, json};
 use sqlx::{PgConnection, Postgres, Transaction};
 
+use crate::api;
 use crate::once::{DAY, Receipt, charge};
 use crate::transaction::{DB, book};
 
@@ -18,7 +19,7 @@ pub(crate) async fn hold<F: Future<Output = ()>>(
     body: impl FnOnce(u64) -> F,
 ) -> Result<(), LockError> {
     let (key, mut tx) = (format!("boleto:{id}"), begin().await);
-    manager.lock(&key).acquire_within(&mut tx).await?;
+    manager.lock(api::raw(&key)).acquire_within(&mut tx).await?;
     book(&mut tx, id).await;
     body(0).await;
     tx.commit().await.expect("a commit");
@@ -28,7 +29,10 @@ pub(crate) async fn hold<F: Future<Output = ()>>(
 /// Answers with "free" or "busy".
 pub(crate) async fn try_lock(manager: &LockManager, id: &str) -> Value {
     let (key, mut tx) = (format!("boleto:{id}"), begin().await);
-    let locked = manager.lock(&key).try_acquire_within(&mut tx).await;
+    let locked = manager
+        .lock(api::raw(&key))
+        .try_acquire_within(&mut tx)
+        .await;
     tx.commit().await.expect("a commit");
     match locked {
         Ok(()) => json!("free"),
@@ -58,7 +62,10 @@ pub(crate) async fn pay_with_claim(
     amount: u64,
 ) -> Result<Receipt, LockError> {
     let (key, fingerprint) = (format!("order:{id}"), amount.to_string());
-    let once = manager.lock(&key).once(DAY).fingerprint(&fingerprint);
+    let once = manager
+        .lock(api::raw(&key))
+        .once(DAY)
+        .fingerprint(&fingerprint);
     let mut tx = begin().await;
     let receipt = match once.claim_within(&mut tx).await? {
         Claimed::Stored(receipt) => receipt,
@@ -76,7 +83,11 @@ pub(crate) async fn pay_with_claim(
 /// Claims a new key, and commits without a result. `ending` says what happens to the claim before that: "drop" or "remove".
 pub(crate) async fn claim(manager: &LockManager, id: &str, ending: &str) -> Value {
     let (key, mut tx) = (format!("order:{id}"), begin().await);
-    let claimed = manager.lock(&key).once(DAY).claim_within(&mut tx).await;
+    let claimed = manager
+        .lock(api::raw(&key))
+        .once(DAY)
+        .claim_within(&mut tx)
+        .await;
     let Ok(Claimed::<Receipt>::New(claim)) = claimed else {
         panic!("not a new key: {key}");
     };

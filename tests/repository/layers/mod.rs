@@ -9,7 +9,7 @@ use source::Source;
 /// The top-level modules. Each imports only from the lines above its own, and from those to its left.
 const ROOMS: &str = "
     os
-    redact placeholder key token timing options fingerprint stored error health schema
+    deceptive redact key token timing options fingerprint stored error health schema
     telemetry
     net
     backend

@@ -18,8 +18,10 @@ const MARKUP: &str = "<img src=x>";
 /// Leaves the mark of an interrupted attempt on `key`, and returns when the lock is free.
 pub(super) async fn interrupt(locks: &LockManager, key: &str) {
     let (started, has_started) = tokio::sync::oneshot::channel();
-    let request = locks.lock(key).once(Duration::from_hours(1));
-    let attempt = request.on_interrupted(OnInterrupted::Run).run(async {
+    let request = locks
+        .lock(lockruntime::raw(key))
+        .once(Duration::from_hours(1));
+    let attempt = request.on_interrupted(OnInterrupted::Run).run(async || {
         started.send(()).unwrap();
         std::future::pending::<Result<u64, ()>>().await
     });
@@ -27,7 +29,11 @@ pub(super) async fn interrupt(locks: &LockManager, key: &str) {
         _ = attempt => panic!("{key} didn't run"),
         _ = has_started => {}
     }
-    locks.lock(key).run(async {}).await.unwrap();
+    locks
+        .lock(lockruntime::raw(key))
+        .run(async || {})
+        .await
+        .unwrap();
 }
 
 /// Opens `path` of an application that has the dashboard at `/admin/locks`.

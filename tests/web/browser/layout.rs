@@ -105,7 +105,9 @@ async fn the_top_of_a_phones_page_counts_the_holders_that_have_gone_and_leads_to
     let locks = connect(&server.url()).await;
     let keys: Vec<_> = (0..75).map(|id| format!("order:{id}")).collect();
     let take = async |key: &String| {
-        let request = locks.lock(key).lease(Duration::from_hours(1));
+        let request = locks
+            .lock(lockruntime::raw(key))
+            .lease(Duration::from_hours(1));
         request.acquire().await.unwrap()
     };
     let _guards = join_all(keys.iter().map(take)).await;
@@ -137,7 +139,7 @@ async fn a_row_with_the_outcome_of_a_release_stays_where_it_is() {
     let keys: Vec<_> = (0..60).map(|id| format!("account:{id}")).collect();
     let _guards = join_all(
         keys.iter()
-            .map(async |key| locks.lock(key).acquire().await.unwrap()),
+            .map(async |key| locks.lock(lockruntime::raw(key)).acquire().await.unwrap()),
     )
     .await;
     let _stuck = hold(&locks, "pay::first").await;

@@ -277,7 +277,7 @@ async fn a_crowded_page_hides_nothing_and_keeps_the_selection_and_the_scrolling(
         .map(|id| format!("order:{id}"))
         .chain(["x".repeat(500)])
     {
-        guards.push(locks.lock(&key).acquire().await.unwrap());
+        guards.push(locks.lock(lockruntime::raw(&key)).acquire().await.unwrap());
     }
     let mut waiters = JoinSet::new();
     for _ in 0..150 {

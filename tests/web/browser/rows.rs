@@ -50,7 +50,7 @@ async fn locks_that_were_taken_at_once_keep_their_order_and_the_scrolling() {
     let server = RedisServer::start();
     let locks = connect(&server.url()).await;
     let keys: Vec<_> = (0..400).map(|id| format!("order:{id}")).collect();
-    let take = async |key: &String| locks.lock(key).acquire().await.unwrap();
+    let take = async |key: &String| locks.lock(lockruntime::raw(key)).acquire().await.unwrap();
     let _guards = join_all(keys.iter().map(take)).await;
     let (_lockctl, mut page) = open_lockctl(&server.url());
     page.until_text("#state", "400 held");
@@ -74,7 +74,9 @@ async fn holders_that_have_gone_obey_the_filter_and_leave_the_table_in_view() {
     let raw = server.raw();
     let mut guards = Vec::new();
     for key in (0..25).map(|id| format!("order:{id}")) {
-        let request = locks.lock(&key).lease(Duration::from_secs(3_600));
+        let request = locks
+            .lock(lockruntime::raw(&key))
+            .lease(Duration::from_secs(3_600));
         guards.push(request.acquire().await.unwrap());
         raw.run::<()>(&["EXPIRE", &wire::record(&key), "600"]);
     }
@@ -154,15 +156,15 @@ async fn a_mark_has_its_values_its_start_and_the_commands_of_the_server() {
         let key = lockruntime::key!("payout:<id>");
         let (started, has_started) = tokio::sync::oneshot::channel();
         let request = locks.lock(&key).once(Duration::MAX);
-        let attempt = request.on_interrupted(OnInterrupted::Run).run(async {
+        let attempt = request.on_interrupted(OnInterrupted::Run).run(async || {
             started.send(()).unwrap();
             std::future::pending::<Result<u64, ()>>().await
         });
         tokio::select! {
-            _ = attempt => panic!("{key} didn't run"),
+            _ = attempt => panic!("{id} didn't run"),
             _ = has_started => {}
         }
-        locks.lock(&key).run(async {}).await.unwrap();
+        locks.lock(&key).run(async || {}).await.unwrap();
     }
     let (_lockctl, mut page) = open_lockctl(&server.url());
     page.click("#read");
@@ -219,7 +221,7 @@ async fn a_filter_with_many_stars_ends_beside_a_long_key() {
     let server = RedisServer::start();
     let locks = connect(&server.url()).await;
     let key = "w".repeat(150) + "😀";
-    let _guard = locks.lock(&key).acquire().await.unwrap();
+    let _guard = locks.lock(lockruntime::raw(&key)).acquire().await.unwrap();
     let (_lockctl, mut page) = open_lockctl(&server.url());
     page.until_text("#state", "1 held");
     // A regular expression would try each way to divide the key among the stars.
@@ -239,7 +241,9 @@ async fn an_open_row_keeps_its_place_when_its_dead_holder_is_replaced() {
     let server = RedisServer::start();
     let locks = connect(&server.url()).await;
     let take = async |key: &str| {
-        let request = locks.lock(key).lease(Duration::from_hours(1));
+        let request = locks
+            .lock(lockruntime::raw(key))
+            .lease(Duration::from_hours(1));
         request.acquire().await.unwrap()
     };
     let keys: Vec<_> = (0..500).map(|id| format!("account:{id}")).collect();

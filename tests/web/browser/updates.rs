@@ -22,7 +22,14 @@ fn row(id: usize) -> String {
 }
 
 async fn hold_orders(locks: &LockManager, count: usize) -> Vec<LockGuard> {
-    let take = async |id| locks.lock(&key(id)).lease(HOUR).acquire().await.unwrap();
+    let take = async |id| {
+        locks
+            .lock(lockruntime::raw(key(id)))
+            .lease(HOUR)
+            .acquire()
+            .await
+            .unwrap()
+    };
     join_all((0..count).map(take)).await
 }
 

@@ -208,14 +208,14 @@ async fn handle(message: &Message) -> Result<(), Failure> {
     outcome.map_err(|error| format!("{error:#}").into())
 }
 
-/// Unlike `is_retryable`, this doesn't endlessly repeat a task that always reaches `max_hold`.
+/// Unlike `is_safe_to_retry`, this includes a lost lock, because the provider has an idempotency key.
 fn is_outage(error: &Failure) -> bool {
-    use LockError::{Backend, HoldCapReached, NotConfigured, Permission, Unsupported};
+    use LockError::{Backend, Lost, NotConfigured, ShuttingDown, Unsupported};
     match error.downcast_ref() {
-        None | Some(HoldCapReached { .. }) => false,
-        Some(NotConfigured { .. } | Unsupported { .. } | LockError::ShuttingDown { .. }) => true,
-        Some(error @ (Backend { .. } | Permission { .. })) if !error.is_rolled_back() => true,
-        Some(error) => error.is_retryable(),
+        None => false,
+        Some(Lost { .. } | NotConfigured { .. } | ShuttingDown { .. } | Unsupported { .. }) => true,
+        Some(error @ Backend { .. }) if !error.is_rolled_back() => true,
+        Some(error) => error.is_busy() || error.is_safe_to_retry(),
     }
 }
 

@@ -118,5 +118,5 @@ async fn a_locked_call_waits_for_its_own_guard() {
     let request = locks
         .lock("session:1")
         .wait(std::time::Duration::from_millis(100));
-    assert!(request.run(async {}).await.unwrap_err().is_busy());
+    assert!(request.run(async || {}).await.unwrap_err().is_busy());
 }

@@ -49,10 +49,10 @@ impl Instance {
         match self {
             Self::Ours(locks) if once => {
                 let request = locks
-                    .lock(&key)
+                    .lock(lockruntime::raw(&key))
                     .once(Duration::from_secs(86_400))
                     .on_interrupted(lockruntime::OnInterrupted::Run);
-                request.run(work).await.is_ok()
+                request.run(|| work).await.is_ok()
             }
             Self::Ours(locks) => annotated(&locks, &key, work).await.is_ok(),
             Self::ByHand(redis) => call_by_hand(redis, &key, work, once).await.is_ok(),

@@ -32,7 +32,7 @@ pub(super) fn hold(locks: usize, lease: Duration, address: &str) {
             taking.spawn(async move {
                 let key = format!("bench:held:{number}");
                 manager
-                    .lock(&key)
+                    .lock(lockruntime::raw(&key))
                     .lease(lease)
                     .acquire()
                     .await

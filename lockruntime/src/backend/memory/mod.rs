@@ -39,7 +39,7 @@ impl MemoryBackend {
         Self::default()
     }
 
-    /// Deletes one record, or all. Numbers are still never used twice.
+    /// Deletes one lock, or all data. Numbers are still never used twice.
     #[cfg(feature = "testing")]
     pub(crate) fn forget(&self, record: Option<&str>) {
         lock(&self.store).forget(record);

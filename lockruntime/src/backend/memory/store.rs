@@ -600,12 +600,15 @@ impl Store {
         self.attempts.mark_left(record, holder, now)
     }
 
-    /// Deletes one record, or all. Numbers are still never used twice.
+    /// Deletes one lock, or all data. Numbers are still never used twice.
     #[cfg(feature = "testing")]
     pub(super) fn forget(&mut self, record: Option<&str>) {
         match record {
             Some(record) => drop(self.locks.remove(record)),
-            None => self.locks.clear(),
+            None => {
+                self.locks.clear();
+                self.attempts = AllAttempts::default();
+            }
         }
     }
 }

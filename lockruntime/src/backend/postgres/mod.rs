@@ -208,6 +208,7 @@ impl Backend for PostgresBackend {
             shares: true,
             once: true,
             marks: true,
+            is_postgres: true,
             ..Capabilities::new()
         }
     }

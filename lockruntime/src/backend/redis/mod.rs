@@ -15,7 +15,7 @@ mod node;
 mod once;
 mod operating;
 #[cfg(feature = "quorum")]
-pub mod quorum;
+pub(crate) mod quorum;
 mod recent;
 mod record;
 mod renewal;
@@ -76,7 +76,7 @@ const LONGEST_QUORUM_LEASE: Duration = Duration::from_secs(60);
 /// compatible server.
 ///
 /// The guide lists [its connections](crate::guide::redis#connections).
-pub struct RedisBackend {
+pub(crate) struct RedisBackend {
     shared: Arc<RedisShared>,
 }
 

@@ -21,7 +21,7 @@ use super::connect::BadReply;
 use crate::backend::BackendError;
 use crate::backend::BackendErrorKind::{
     self, Foreign, NoQuorum, NotReady, NotReplicated, OutOfMemory, Permission, Protocol, ReadOnly,
-    Timeout, Tls, Unreachable, Unsupported,
+    Timeout, Tls, Undeclared, Unreachable, Unsupported,
 };
 use crate::net::credentials::PERCENT;
 
@@ -233,15 +233,15 @@ fn row(text: &str) -> Option<&'static Row> {
 
 /// Converts the error of a request. Shows only the address and the server's message, never the password.
 pub(super) fn failed(address: &str, error: RedisError) -> BackendError {
-    let converted = match message(&error) {
+    // The message quotes the error, so as its source, a chain of causes would repeat it.
+    match message(&error) {
         Some(text) => replied(address, &text),
         None => {
             let kind = kind_of(&error);
             let text = error.to_string();
             BackendError::new(kind, describe(address, kind, &text, &text))
         }
-    };
-    converted.with_source(error)
+    }
 }
 
 /// Converts an error that the server has sent, or that a script has caught.
@@ -330,7 +330,7 @@ fn describe(address: &str, kind: BackendErrorKind, text: &str, quote: &str) -> S
         Unsupported if text.contains(NO_CLUSTER) => format!(
             "Redis at {address} isn't part of a cluster; remove +cluster from the URL's scheme"
         ),
-        Unsupported => format!(
+        Undeclared | Unsupported => format!(
             "Redis at {address} lacks a feature that locks need ({quote}); it may be disabled, or \
              a proxy doesn't support it"
         ),
@@ -365,7 +365,7 @@ pub(super) fn slot_is_moving(address: &str, error: RedisError) -> BackendError {
         "Redis at {address} can't serve this key while its slot is moving to another server \
          ({text}); retry, and if this lasts, run redis-cli --cluster check"
     );
-    BackendError::new(NotReady, message).with_source(error)
+    BackendError::new(NotReady, message)
 }
 
 /// The error for a server that is a replica.

@@ -111,14 +111,13 @@ pub(crate) fn is_inner(key: &LockKey, mode: Mode) -> Result<bool, LockError> {
                 .try_with(|maker| maker.function.strong_count())
                 .is_ok_and(|count| count > 0)),
         Some(outer) if outer.depth + 1 < DEEPEST => Ok(true),
-        Some(_) => Err(LockError::InvalidKey {
-            template: key.shown().to_owned(),
+        Some(_) => Err(LockError::Misuse {
+            key: key.clone(),
             mode,
             reason: format!(
                 "locked calls can be nested at most {DEEPEST} deep; use a loop, or lock all keys \
                  in one call"
             ),
-            misused: true,
         }),
     }
 }

@@ -8,6 +8,7 @@ use std::sync::atomic::Ordering::Relaxed;
 
 use super::ChainEntry;
 use crate::acquisition::CallSpec;
+use crate::call::run_to_end;
 use crate::error::LossReason;
 use crate::guard::KeyHold;
 use crate::os::clock;
@@ -79,7 +80,12 @@ impl ChainEntry {
         let mut outer_functions = successors(self.outer.as_ref(), |entry| entry.outer.as_ref());
         let is_inside_logged = outer_functions.any(|outer| outer.is_logged.load(Relaxed));
         if !spec.holder.endless && !is_inside_logged && call.is_held(now) {
-            call.log_cut_off(CutOff::Dropped, spec);
+            let what = if run_to_end::is_inside() {
+                CutOff::DroppedInsideRunToEnd
+            } else {
+                CutOff::Dropped
+            };
+            call.log_cut_off(what, spec);
             self.note_logged();
         }
     }

@@ -346,7 +346,7 @@ fn entries() -> impl Iterator<Item = Arc<ChainEntry>> {
 /// let locks = lockruntime::LockManager::memory();
 /// let token = locks
 ///     .lock("boleto:42")
-///     .run(async { lockruntime::current().map(|lock| lock.fencing_token()) })
+///     .run(async || lockruntime::current().map(|lock| lock.fencing_token()))
 ///     .await?;
 /// assert!(token.is_some());
 /// assert!(lockruntime::current().is_none());

@@ -11,7 +11,7 @@ use crate::os::clock;
 use crate::stored::leaves_mark::OwnEffects;
 use crate::stored::leaves_mark::Reason;
 use crate::stored::{AttemptEnd, OnceCall, Refusal};
-use crate::telemetry::{CutOff, Event};
+use crate::telemetry::{self, CutOff, Event};
 
 tokio::task_local! {
     /// The call of the innermost function whose value goes to the lock's storage.
@@ -65,6 +65,9 @@ impl Attempt {
             }
         }
         call.begin(clock::now());
+        if call.options.starts_effect {
+            super::start_effect();
+        }
         let running = if call.is_middleware() {
             None
         } else {
@@ -92,8 +95,29 @@ impl Attempt {
 
     /// The function has succeeded. `json` is its value, if that can be stored.
     pub(crate) fn succeed(mut self, json: Option<Vec<u8>>) {
+        if self.call.has_taken_all_back() {
+            self.warn_of_stored_refusal();
+        }
         self.acquisition = None;
         self.call.succeed(json);
+    }
+
+    /// The function has succeeded after `did_not_happen`. Its value is still stored, because it may
+    /// have paid in another way, which it didn't declare.
+    #[cold]
+    pub(crate) fn warn_of_stored_refusal(&self) {
+        // The layer stores a handler's refusal by its own rules.
+        if let Some(acquisition) = &self.acquisition
+            && !self.call.is_middleware()
+        {
+            telemetry::advise(&format!(
+                "the function of lock {} returned `Ok` after `did_not_happen`, so that value is \
+                 stored, and every retry gets it instead of trying again. If it stands for a \
+                 decline, or for a request that wasn't sent, return `Err` instead, and free this \
+                 key with `lockctl forget KEY`",
+                acquisition.spec.key.logged()
+            ));
+        }
     }
 
     /// The function has returned an error. Reports the mark, if that leaves one.

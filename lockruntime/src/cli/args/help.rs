@@ -101,8 +101,8 @@ data\" in the manual's page Recovery. After this command, a retry whose result i
 pays again. Never put it into a script that starts or deploys your service, because it would hide
 every loss.
 
-It waits for the replicas, and running instances go on at once. With --json, `wasStopped` says
-whether the server was undeclared, and `server` is null on a backend that needs no declaration.";
+It waits for the replicas, and running instances go on at once. With --json, `server` is null on a
+backend that needs no declaration.";
 
 pub(super) const RETIRE: &str = "\
 Any server that was ever declared lets payments start. So when you move to another server, app or

@@ -214,7 +214,7 @@ Exit code 3: there is no stored result.")]
     /// Store a result or a mark of `once` for each row of a CSV file, when no server has them any more
     Record(RecordArguments),
     /// Declare a Redis for one app and env, so that calls with "refuse" start on it
-    #[command(visible_alias = "resume", after_help = help::INIT)]
+    #[command(after_help = help::INIT)]
     Init,
     /// Keep calls with "refuse" off a Redis, app or env that you leave
     #[command(after_help = help::RETIRE)]

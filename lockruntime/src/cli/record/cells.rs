@@ -3,7 +3,7 @@
 //! Each error continues a sentence about its cell, and none quotes a value.
 
 use crate::cli::resolve::{InvalidValue, to_stored_json};
-use crate::key::is_deceptive;
+use crate::deceptive::is_deceptive;
 
 /// A spreadsheet keeps this many digits of a number, and writes zeros for the rest.
 const EXACT_DIGITS: usize = 15;

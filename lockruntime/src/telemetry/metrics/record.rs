@@ -142,7 +142,7 @@ pub(crate) fn backend_failure(lock: Subject<'_>, kind: BackendErrorKind) {
         BackendErrorKind::Timeout => "timeout",
         BackendErrorKind::Tls => "tls",
         BackendErrorKind::Unreachable => "unreachable",
-        BackendErrorKind::Unsupported => "unsupported",
+        BackendErrorKind::Undeclared | BackendErrorKind::Unsupported => "unsupported",
     };
     count!("lockruntime_backend_failures_total", lock, "kind" => kind);
 }

@@ -14,7 +14,7 @@ use super::fingerprint::Fingerprint;
 use super::{Settings, verdict};
 use crate::call::once::{Responded, Storable, Written};
 use crate::error::LockError;
-use crate::key::LockKey;
+use crate::key::{Key, LockKey, raw};
 use crate::manager::OnceRequest;
 use crate::options::Mode;
 use crate::os::backoff::Backoff;
@@ -97,7 +97,7 @@ impl Attempt {
         };
         // These outlive the function, so that the client gets a finished handler's response even if the lock is lost.
         let (mut first, mut recording) = (None, None::<Recording<R::Body>>);
-        let function = async {
+        let function = async || {
             #[cfg(feature = "tracing")]
             if crate::call::nesting::current().is_some_and(|lock| lock.was_interrupted()) {
                 crate::telemetry::log_line!(
@@ -142,7 +142,7 @@ impl Attempt {
         let once = self.once().fingerprint(&self.fingerprint.exact);
         let once = once
             .marked_as(&request)
-            .on_interrupted(self.settings.on_interrupted);
+            .choose(self.settings.on_interrupted);
         let outcome = once.try_run(function).await;
         if recording.take().is_some() {
             if let Some(response) = first {
@@ -190,9 +190,12 @@ impl Attempt {
         entry.to_json().unwrap_or_default()
     }
 
+    fn build_key(&self) -> Key {
+        raw(&self.key).template(TEMPLATE)
+    }
+
     fn once(&self) -> OnceRequest<'_> {
-        let lock = self.settings.locks.lock(&self.key);
-        let mut lock = lock.template(TEMPLATE);
+        let mut lock = self.settings.locks.lock(self.build_key());
         if let Some(lease) = self.settings.lease {
             lock = lock.lease(lease);
         }
@@ -216,7 +219,7 @@ impl Attempt {
             // While `serve` only drains its requests, it still can.
             while !locks.watchdog().is_shutting_down()
                 && locks
-                    .snapshot(&self.key)
+                    .snapshot(self.build_key())
                     .await
                     .is_ok_and(|lock| lock.held.is_some())
             {
@@ -225,9 +228,10 @@ impl Attempt {
         };
         // The response may have been stored during the last pause, so look even after a timeout.
         clock::within(self.settings.wait, released).await;
-        locks.stored_result(&self.key).await.ok()??;
+        let key = locks.resolve_key(&self.build_key(), Mode::Reject).ok()?;
+        locks.result_ttl(key).await.ok()??;
         let once = self.once().fingerprint(&self.fingerprint.exact);
-        match once.try_run(async { Err::<Entry, ()>(()) }).await {
+        match once.try_run(|| async { Err::<Entry, ()>(()) }).await {
             Ok(Ok(done)) => Some(Ok(done.value)),
             Err(error @ (LockError::OtherRequest { .. } | LockError::NoResult { .. })) => {
                 Some(Err(error))
@@ -239,7 +243,7 @@ impl Attempt {
     /// The stored entry, if it is that of the same form with another boundary.
     async fn same_form(&self, key: LockKey, mode: Mode) -> Result<Entry, LockError> {
         // a call without a fingerprint gets any stored value
-        match self.once().try_run(async { Err::<Entry, ()>(()) }).await {
+        match self.once().try_run(|| async { Err::<Entry, ()>(()) }).await {
             Ok(Ok(done)) if done.value.form == self.fingerprint.form => Ok(done.value),
             Ok(Ok(_)) | Err(LockError::NoResult { claimed: false, .. }) => {
                 Err(LockError::OtherRequest {

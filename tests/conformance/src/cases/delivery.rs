@@ -48,7 +48,9 @@ impl Scene {
         let has_ended = async || Arc::strong_count(obstacles) == 1;
         timing::until("the manager ends", has_ended).await;
         for key in keys {
-            self.ask(async |locks| locks.forget_result(key).await).await;
+            _ = self
+                .ask(async |locks| locks.forget_result(lockruntime::raw(key)).await)
+                .await;
         }
     }
 }
@@ -59,7 +61,7 @@ pub async fn a_lock_is_renewed_while_its_result_is_on_the_way(scene: Scene) {
     let case = async |how: &str| {
         let key = format!("{}-{how}", scene.key);
         let (manager, obstacles) = scene.obstructed(Some((0, Timeout)));
-        let request = manager.lock(&key).lease(timing::lease());
+        let request = manager.lock(lockruntime::raw(&key)).lease(timing::lease());
         let request = match how {
             "no-watchdog" => request.watchdog(false),
             "min-hold" => request.min_hold(timing::lease() / 2),
@@ -68,7 +70,7 @@ pub async fn a_lock_is_renewed_while_its_result_is_on_the_way(scene: Scene) {
         request
             .once(DAY)
             .on_interrupted(lockruntime::OnInterrupted::Run)
-            .run(receipt("first"))
+            .run(|| receipt("first"))
             .await
             .unwrap()
             .unwrap();
@@ -77,10 +79,10 @@ pub async fn a_lock_is_renewed_while_its_result_is_on_the_way(scene: Scene) {
         }
         let manager = (how != "dropped-manager").then_some(manager);
         let duplicate = other
-            .lock(&key)
+            .lock(lockruntime::raw(&key))
             .once(DAY)
             .on_interrupted(lockruntime::OnInterrupted::Run)
-            .run(receipt("second"));
+            .run(|| receipt("second"));
         let opens = async {
             timing::pass(timing::lease() * 2).await;
             obstacles.lock().unwrap().refuses = None;
@@ -106,18 +108,18 @@ pub async fn a_call_never_overtakes_a_result_of_its_own_manager(scene: Scene) {
     let (request, begun) = (
         || {
             manager
-                .lock(&scene.key)
+                .lock(lockruntime::raw(&scene.key))
                 .once(DAY)
                 .on_interrupted(lockruntime::OnInterrupted::Run)
         },
         Notify::new(),
     );
     let first = manager
-        .lock(&scene.key)
+        .lock(lockruntime::raw(&scene.key))
         .lease(timing::lease())
         .once(DAY)
         .on_interrupted(lockruntime::OnInterrupted::Run);
-    let first = first.run(async {
+    let first = first.run(async || {
         begun.notify_one();
         scene.until_waiting(2).await;
         obstacles.lock().unwrap().loses_renewals = true;
@@ -125,7 +127,7 @@ pub async fn a_call_never_overtakes_a_result_of_its_own_manager(scene: Scene) {
     });
     let waiting = async {
         begun.notified().await;
-        join_all([(); 2].map(|()| request().run(receipt("second")))).await
+        join_all([(); 2].map(|()| request().run(|| receipt("second")))).await
     };
     let both = async { tokio::join!(first, waiting) };
     let (first, waiting) = timing::soon("the waiting calls end", both).await;
@@ -134,10 +136,14 @@ pub async fn a_call_never_overtakes_a_result_of_its_own_manager(scene: Scene) {
         assert_replayed(paid, "a call that waited");
     }
     scene.until_unused(&scene.key).await;
-    assert_replayed(request().run(receipt("third")).await, "a retry");
-    assert_replayed(request().try_run(receipt("third")).await, "reject mode");
+    assert_replayed(request().run(|| receipt("third")).await, "a retry");
+    assert_replayed(request().try_run(|| receipt("third")).await, "reject mode");
     assert_eq!(scene.result().await, None, "the storage has none yet");
-    manager.lock(&scene.key).run(async {}).await.unwrap();
+    manager
+        .lock(lockruntime::raw(&scene.key))
+        .run(async || {})
+        .await
+        .unwrap();
 
     obstacles.lock().unwrap().refuses = None;
     timing::until("it is stored", async || scene.result().await.is_some()).await;
@@ -154,17 +160,17 @@ pub async fn a_success_is_stored_without_a_value_that_the_storage_refuses(scene:
         let (key, large) = (format!("{}-{kind:?}", scene.key), "x".repeat(20_000));
         let (manager, obstacles) = scene.obstructed(Some((10_000, kind)));
         let first = manager
-            .lock(&key)
+            .lock(lockruntime::raw(&key))
             .lease(timing::lease())
             .once(DAY)
             .on_interrupted(lockruntime::OnInterrupted::Run);
-        let first = first.run(receipt(&large)).await;
+        let first = first.run(|| receipt(&large)).await;
         assert_eq!(first.unwrap().unwrap().value, large);
         let again = other
-            .lock(&key)
+            .lock(lockruntime::raw(&key))
             .once(DAY)
             .on_interrupted(lockruntime::OnInterrupted::Run)
-            .run(receipt("second"))
+            .run(|| receipt("second"))
             .await;
         let is_refused = matches!(again, Err(LockError::NoResult { .. }));
         assert!(is_refused, "{kind:?}: {again:?}");
@@ -183,10 +189,10 @@ pub async fn large_results_take_turns(scene: Scene) {
     let (large, together) = ("x".repeat(100_000), Barrier::new(keys.len()));
     let calls = keys.iter().map(|key| {
         manager
-            .lock(key)
+            .lock(lockruntime::raw(key))
             .once(DAY)
             .on_interrupted(lockruntime::OnInterrupted::Run)
-            .run(async {
+            .run(async || {
                 together.wait().await;
                 receipt(&large).await
             })

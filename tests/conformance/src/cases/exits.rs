@@ -63,7 +63,7 @@ async fn leaves(
     if result.is_ok() {
         scene
             .manager()
-            .lock(&scene.key)
+            .lock(lockruntime::raw(&scene.key))
             .try_acquire()
             .await
             .unwrap()
@@ -132,7 +132,7 @@ pub async fn a_call_that_loses_a_select_releases_the_lock(scene: Scene) {
 pub async fn a_guard_that_is_dropped_outside_of_a_runtime_releases_the_lock(scene: Scene) {
     let guard = scene
         .manager()
-        .lock(&scene.key)
+        .lock(lockruntime::raw(&scene.key))
         .lease(timing::LONG)
         .acquire()
         .await
@@ -152,7 +152,7 @@ pub async fn a_shutdown_stops_functions_and_releases_their_locks(scene: Scene) {
     timing::soon("the body begins", inside.notified()).await;
     let waiting = tokio::spawn({
         let (key, manager) = (scene.key.clone(), manager.clone());
-        async move { manager.lock(&key).acquire().await }
+        async move { manager.lock(lockruntime::raw(&key)).acquire().await }
     });
     scene.until_waiting(1).await;
     timing::soon("the shutdown ends", manager.shutdown(timing::lease() / 2)).await;
@@ -164,7 +164,11 @@ pub async fn a_shutdown_stops_functions_and_releases_their_locks(scene: Scene) {
         waiting.await.unwrap().unwrap_err(),
         LockError::ShuttingDown { .. }
     ));
-    let refused = manager.lock(&scene.key).try_acquire().await.unwrap_err();
+    let refused = manager
+        .lock(lockruntime::raw(&scene.key))
+        .try_acquire()
+        .await
+        .unwrap_err();
     assert!(
         matches!(refused, LockError::ShuttingDown { .. }),
         "{refused}"

@@ -11,7 +11,11 @@ use crate::timing;
 pub async fn waiters_enter_in_the_order_of_their_arrival(scene: Scene) {
     let managers = [scene.manager(), scene.manager()];
     let log = Arc::new(Log::default());
-    let guard = managers[0].lock(&scene.key).acquire().await.unwrap();
+    let guard = managers[0]
+        .lock(lockruntime::raw(&scene.key))
+        .acquire()
+        .await
+        .unwrap();
     let mut tasks = JoinSet::new();
     for index in 0..12 {
         let (manager, key, log) = (
@@ -20,11 +24,15 @@ pub async fn waiters_enter_in_the_order_of_their_arrival(scene: Scene) {
             Arc::clone(&log),
         );
         tasks.spawn(async move {
-            let body = async {
+            let body = async || {
                 log.note(index.to_string());
                 timing::pass(timing::millis(1)).await;
             };
-            manager.lock(&key).run(body).await.unwrap();
+            manager
+                .lock(lockruntime::raw(&key))
+                .run(body)
+                .await
+                .unwrap();
         });
         scene.until_waiting(index + 1).await;
     }

@@ -20,19 +20,25 @@ pub async fn max_hold_stops_a_function(scene: Scene) {
     let call = tokio::spawn({
         let (key, begun) = (scene.key.clone(), Arc::clone(&begun));
         async move {
-            let body = async {
+            let body = async || {
                 begun.notify_one();
                 pending::<()>().await;
             };
             let start = Instant::now();
-            let call = manager.lock(&key).lease(lease).max_hold(cap);
+            let call = manager
+                .lock(lockruntime::raw(&key))
+                .lease(lease)
+                .max_hold(cap);
             (call.run(body).await.unwrap_err(), start.elapsed())
         }
     });
     timing::soon("the body begins", begun.notified()).await;
-    let next = timing::soon("the next one enters", other.lock(&scene.key).acquire())
-        .await
-        .unwrap();
+    let next = timing::soon(
+        "the next one enters",
+        other.lock(lockruntime::raw(&scene.key)).acquire(),
+    )
+    .await
+    .unwrap();
     let (error, took) = call.await.unwrap();
     assert!(
         matches!(error, LockError::HoldCapReached { cap: actual, .. } if actual == cap),
@@ -51,7 +57,7 @@ pub async fn max_hold_ends_a_guard(scene: Scene) {
     let start = Instant::now();
     // `max_hold` is over before the first renewal, so it must have its own timer
     let guard = manager
-        .lock(&scene.key)
+        .lock(lockruntime::raw(&scene.key))
         .lease(timing::LONG)
         .max_hold(cap)
         .acquire()
@@ -77,15 +83,20 @@ pub async fn min_hold_keeps_the_key_after_the_call_has_returned(scene: Scene) {
     let (manager, other) = (scene.manager(), scene.manager());
     let (lease, least) = (timing::lease(), timing::lease() * 5 / 4);
     let start = Instant::now();
-    let request = manager.lock(&scene.key).lease(lease).min_hold(least);
-    request.run(async {}).await.unwrap();
+    let request = manager
+        .lock(lockruntime::raw(&scene.key))
+        .lease(lease)
+        .min_hold(least);
+    request.run(async || {}).await.unwrap();
     scene.assert_by(start.elapsed(), Duration::ZERO);
-    let waits = other.lock(&scene.key).run(async { start.elapsed() });
+    let waits = other
+        .lock(lockruntime::raw(&scene.key))
+        .run(async || start.elapsed());
     let tries = async {
         while start.elapsed() < least {
             let tried = manager
-                .lock(&scene.key)
-                .run_or_skip(async { start.elapsed() });
+                .lock(lockruntime::raw(&scene.key))
+                .run_or_skip(async || start.elapsed());
             let entered = tried.await.unwrap();
             assert!(entered.is_none_or(|after| after >= least), "{entered:?}");
             timing::pass(least / 20).await;
@@ -101,13 +112,13 @@ pub async fn min_hold_keeps_the_key_after_the_call_has_returned(scene: Scene) {
 pub async fn min_hold_applies_on_every_exit_path(scene: Scene) {
     let manager = scene.manager();
     let least = timing::millis(200);
-    let request = || manager.lock(&scene.key).min_hold(least);
+    let request = || manager.lock(lockruntime::raw(&scene.key)).min_hold(least);
     for exit in ["cancelled", "guard dropped", "guard released", "early"] {
         let start = Instant::now();
         match exit {
             "cancelled" => {
                 let begun = Notify::new();
-                let stuck = async {
+                let stuck = async || {
                     begun.notify_one();
                     pending::<()>().await;
                 };
@@ -119,18 +130,22 @@ pub async fn min_hold_applies_on_every_exit_path(scene: Scene) {
             "guard dropped" => drop(request().acquire().await.unwrap()),
             "guard released" => request().acquire().await.unwrap().release().await.unwrap(),
             _ => {
-                let early = async { lockruntime::current().unwrap().release().await };
+                let early = async || lockruntime::current().unwrap().release().await;
                 request().run(early).await.unwrap().unwrap();
             }
         }
-        let next = manager.lock(&scene.key).acquire().await.unwrap();
+        let next = manager
+            .lock(lockruntime::raw(&scene.key))
+            .acquire()
+            .await
+            .unwrap();
         // the first call began after `start`, so this is at least its `min_hold`
         scene.assert_at(start.elapsed(), least);
         next.release().await.unwrap();
     }
-    request().run(timing::pass(least)).await.unwrap();
+    request().run(|| timing::pass(least)).await.unwrap();
     manager
-        .lock(&scene.key)
+        .lock(lockruntime::raw(&scene.key))
         .try_acquire()
         .await
         .unwrap()
@@ -144,9 +159,12 @@ pub async fn min_hold_applies_on_every_exit_path(scene: Scene) {
 pub async fn without_a_watchdog_the_lease_is_the_limit(scene: Scene) {
     let manager = scene.manager();
     let lease = timing::lease();
-    let call = manager.lock(&scene.key).lease(lease).watchdog(false);
+    let call = manager
+        .lock(lockruntime::raw(&scene.key))
+        .lease(lease)
+        .watchdog(false);
     let start = Instant::now();
-    let error = call.clone().run(pending::<()>()).await.unwrap_err();
+    let error = call.clone().run(pending::<()>).await.unwrap_err();
     let took = start.elapsed();
     assert!(
         matches!(error, LockError::HoldCapReached { cap, .. } if cap == lease),
@@ -164,11 +182,18 @@ pub async fn without_a_watchdog_a_handoff_still_gives_the_full_lease(scene: Scen
         builder.presence_timeout(timing::lease())
     });
     let lease = timing::lease() * 3 / 2;
-    let guard = manager.lock(&scene.key).acquire().await.unwrap();
+    let guard = manager
+        .lock(lockruntime::raw(&scene.key))
+        .acquire()
+        .await
+        .unwrap();
     let waiter = tokio::spawn({
         let key = scene.key.clone();
         async move {
-            let call = other.lock(&key).lease(lease).watchdog(false);
+            let call = other
+                .lock(lockruntime::raw(&key))
+                .lease(lease)
+                .watchdog(false);
             call.acquire().await.unwrap()
         }
     });
@@ -190,14 +215,22 @@ pub async fn an_extension_outlasts_an_outage_and_is_renewed(scene: Scene) {
     let (fragile, connection) = scene.fragile();
     let other = scene.manager();
     let (lease, length) = (timing::lease(), timing::lease() * 4);
-    let guard = fragile.lock(&scene.key).acquire().await.unwrap();
+    let guard = fragile
+        .lock(lockruntime::raw(&scene.key))
+        .acquire()
+        .await
+        .unwrap();
     guard.extend(length).await.unwrap();
     let extended = Instant::now();
     assert!(guard.remaining() > lease && guard.remaining() <= length);
     connection.cut();
     timing::pass(lease * 9 / 8).await;
     assert!(guard.is_held(), "lost within the extension");
-    let busy = other.lock(&scene.key).try_acquire().await.unwrap_err();
+    let busy = other
+        .lock(lockruntime::raw(&scene.key))
+        .try_acquire()
+        .await
+        .unwrap_err();
     assert!(busy.is_busy(), "{busy}");
     connection.heal();
     timing::until("a renewal requests the same length", async || {
@@ -215,7 +248,7 @@ pub async fn without_a_watchdog_an_extension_is_the_new_limit(scene: Scene) {
     let manager = scene.manager();
     let (lease, length) = (timing::lease(), timing::lease() * 5 / 4);
     let mut extended = None;
-    let body = async {
+    let body = async || {
         let held_lock = lockruntime::current().unwrap();
         timing::pass(timing::millis(50)).await;
         extended = Some(Instant::now());
@@ -223,7 +256,10 @@ pub async fn without_a_watchdog_an_extension_is_the_new_limit(scene: Scene) {
         held_lock.lost().await;
         unreachable!("the function is dropped first");
     };
-    let call = manager.lock(&scene.key).lease(lease).watchdog(false);
+    let call = manager
+        .lock(lockruntime::raw(&scene.key))
+        .lease(lease)
+        .watchdog(false);
     let error = call.run(body).await.unwrap_err();
     assert!(
         matches!(error, LockError::HoldCapReached { .. }),
@@ -236,7 +272,11 @@ pub async fn without_a_watchdog_an_extension_is_the_new_limit(scene: Scene) {
 /// Extending fails with an invalid length, and after the lock was lost or released.
 pub async fn only_a_held_lock_is_extended_and_only_by_a_valid_length(scene: Scene) {
     let (fragile, connection) = scene.fragile();
-    let guard = fragile.lock(&scene.key).acquire().await.unwrap();
+    let guard = fragile
+        .lock(lockruntime::raw(&scene.key))
+        .acquire()
+        .await
+        .unwrap();
     for wrong in [Duration::ZERO, Duration::from_secs(90_000)] {
         let error = guard.extend(wrong).await.unwrap_err();
         assert!(
@@ -272,22 +312,32 @@ pub async fn only_a_held_lock_is_extended_and_only_by_a_valid_length(scene: Scen
 /// A function releases its lock early and runs on. Others can get the lock, and the end of the function doesn't release theirs.
 pub async fn a_function_can_release_its_lock_and_run_on(scene: Scene) {
     let (manager, other) = (scene.manager(), scene.manager());
-    let body = async {
+    let body = async || {
         let held_lock = lockruntime::current().unwrap();
         assert!(held_lock.is_held());
         held_lock.release().await.unwrap();
         assert!(!held_lock.is_held() && held_lock.remaining().is_zero());
         held_lock.release().await.unwrap();
         assert_eq!(held_lock.lost().await, LossReason::Released);
-        let second = other.lock(&scene.key).try_acquire().await.unwrap();
+        let second = other
+            .lock(lockruntime::raw(&scene.key))
+            .try_acquire()
+            .await
+            .unwrap();
         assert!(second.fencing_token() > held_lock.fencing_token());
         // this call no longer runs under the function's lock, so it has to wait like any other
-        let nested = manager.lock(&scene.key).wait(timing::TICK * 4);
-        let refused = nested.run(async {}).await.unwrap_err();
+        let nested = manager
+            .lock(lockruntime::raw(&scene.key))
+            .wait(timing::TICK * 4);
+        let refused = nested.run(async || {}).await.unwrap_err();
         assert!(refused.is_busy(), "{refused}");
         second
     };
-    let second = manager.lock(&scene.key).run(body).await.unwrap();
+    let second = manager
+        .lock(lockruntime::raw(&scene.key))
+        .run(body)
+        .await
+        .unwrap();
     assert!(second.is_held());
     let held = scene.held().await;
     assert_eq!(held.token, second.fencing_token());
@@ -298,17 +348,31 @@ pub async fn a_function_can_release_its_lock_and_run_on(scene: Scene) {
 /// If a nested function releases early, the outer function keeps the lock.
 pub async fn a_nested_release_leaves_the_outer_lock(scene: Scene) {
     let (manager, other) = (scene.manager(), scene.manager());
-    let body = async {
-        let nested = async {
+    let body = async || {
+        let nested = async || {
             let held_lock = lockruntime::current().unwrap();
             held_lock.release().await.unwrap();
             held_lock.is_held()
         };
-        assert!(manager.lock(&scene.key).run(nested).await.unwrap());
-        let busy = other.lock(&scene.key).try_acquire().await.unwrap_err();
+        assert!(
+            manager
+                .lock(lockruntime::raw(&scene.key))
+                .run(nested)
+                .await
+                .unwrap()
+        );
+        let busy = other
+            .lock(lockruntime::raw(&scene.key))
+            .try_acquire()
+            .await
+            .unwrap_err();
         assert!(busy.is_busy(), "{busy}");
     };
-    manager.lock(&scene.key).run(body).await.unwrap();
+    manager
+        .lock(lockruntime::raw(&scene.key))
+        .run(body)
+        .await
+        .unwrap();
     scene.assert_free(&other).await;
     scene.end(0).await;
 }
@@ -318,21 +382,33 @@ pub async fn max_waiters_counts_living_waiters(scene: Scene) {
     let manager = scene.manager();
     let (fragile, connection) = scene.fragile();
     let guard = manager
-        .lock(&scene.key)
+        .lock(lockruntime::raw(&scene.key))
         .lease(timing::LONG)
         .acquire()
         .await
         .unwrap();
-    let request = || manager.lock(&scene.key).max_waiters(2);
+    let request = || manager.lock(lockruntime::raw(&scene.key)).max_waiters(2);
     // the first waiter lives, and the one behind it dies
     let first = tokio::spawn({
         let (manager, key) = (manager.clone(), scene.key.clone());
-        async move { manager.lock(&key).acquire().await.unwrap() }
+        async move {
+            manager
+                .lock(lockruntime::raw(&key))
+                .acquire()
+                .await
+                .unwrap()
+        }
     });
     scene.until_waiting(1).await;
     let second = tokio::spawn({
         let (fragile, key) = (fragile.clone(), scene.key.clone());
-        async move { fragile.lock(&key).lease(timing::LONG).acquire().await }
+        async move {
+            fragile
+                .lock(lockruntime::raw(&key))
+                .lease(timing::LONG)
+                .acquire()
+                .await
+        }
     });
     scene.until_waiting(2).await;
     let start = Instant::now();
@@ -355,7 +431,9 @@ pub async fn max_waiters_counts_living_waiters(scene: Scene) {
     );
     scene.until_waiting(2).await;
     // this call has no limit
-    let unlimited = manager.lock(&scene.key).wait(timing::TICK * 4);
+    let unlimited = manager
+        .lock(lockruntime::raw(&scene.key))
+        .wait(timing::TICK * 4);
     let error = unlimited.acquire().await.unwrap_err();
     assert!(matches!(error, LockError::WaitTimedOut { .. }), "{error:?}");
 
@@ -387,10 +465,13 @@ pub async fn max_waiters_counts_living_waiters(scene: Scene) {
 /// With `max_waiters` 0, a call gets the lock at once or is refused at once.
 pub async fn max_waiters_of_zero_never_waits(scene: Scene) {
     let (manager, other) = (scene.manager(), scene.manager());
-    let guard = manager.lock(&scene.key).max_waiters(0).acquire();
+    let guard = manager
+        .lock(lockruntime::raw(&scene.key))
+        .max_waiters(0)
+        .acquire();
     let guard = guard.await.unwrap();
     let error = other
-        .lock(&scene.key)
+        .lock(lockruntime::raw(&scene.key))
         .max_waiters(0)
         .acquire()
         .await
@@ -417,7 +498,7 @@ pub async fn on_lost_continue_runs_on_after_a_loss(scene: Scene) {
     let call = tokio::spawn({
         let (key, log) = (scene.key.clone(), Arc::clone(&log));
         async move {
-            let body = async {
+            let body = async || {
                 log.note("begun");
                 let held_lock = lockruntime::current().unwrap();
                 let reason = held_lock.lost().await;
@@ -425,16 +506,21 @@ pub async fn on_lost_continue_runs_on_after_a_loss(scene: Scene) {
                 timing::pass(timing::millis(50)).await;
                 (reason, held_lock.is_held())
             };
-            let call = fragile.lock(&key).on_lost(OnLost::Continue);
+            let call = fragile
+                .lock(lockruntime::raw(&key))
+                .on_lost(OnLost::Continue);
             let start = Instant::now();
             (call.run(body).await, start.elapsed())
         }
     });
     timing::until("the body begins", async || !log.all().is_empty()).await;
     connection.cut();
-    let second = timing::soon("the lease ends", other.lock(&scene.key).acquire())
-        .await
-        .unwrap();
+    let second = timing::soon(
+        "the lease ends",
+        other.lock(lockruntime::raw(&scene.key)).acquire(),
+    )
+    .await
+    .unwrap();
     let (outcome, took) = timing::soon("the first call returns", call).await.unwrap();
     assert_eq!(outcome.unwrap(), (LossReason::LeaseOver, false));
     // the call doesn't wait for the unreachable storage
@@ -451,13 +537,13 @@ pub async fn max_hold_and_a_shutdown_stop_a_function_that_runs_on(scene: Scene) 
     for capped in [true, false] {
         let (fragile, connection) = scene.fragile();
         let (begun, lost) = (Notify::new(), Notify::new());
-        let body = async {
+        let body = async || {
             begun.notify_one();
             lockruntime::current().unwrap().lost().await;
             lost.notify_one();
             pending::<()>().await;
         };
-        let mut call = fragile.lock(&scene.key).lease(lease);
+        let mut call = fragile.lock(lockruntime::raw(&scene.key)).lease(lease);
         if capped {
             call = call.max_hold(cap);
         }
@@ -495,7 +581,9 @@ pub async fn max_hold_and_a_shutdown_stop_a_function_that_runs_on(scene: Scene) 
 /// If a dropped future has begun a release, and the storage is unreachable, a second release doesn't wait for longer than usual.
 pub async fn a_release_after_a_drop_ends_at_the_release_timeout(scene: Scene) {
     let (fragile, connection) = scene.fragile();
-    let request = fragile.lock(&scene.key).lease(timing::LONG);
+    let request = fragile
+        .lock(lockruntime::raw(&scene.key))
+        .lease(timing::LONG);
     let guard = request.acquire().await.unwrap();
     let held_lock = guard.held_lock();
     connection.cut();
@@ -507,7 +595,10 @@ pub async fn a_release_after_a_drop_ends_at_the_release_timeout(scene: Scene) {
     scene.assert_at(took, timing::lease());
     connection.heal();
     let other = scene.manager();
-    let next = timing::soon("it is released", other.lock(&scene.key).acquire());
+    let next = timing::soon(
+        "it is released",
+        other.lock(lockruntime::raw(&scene.key)).acquire(),
+    );
     next.await.unwrap().release().await.unwrap();
     scene.end(0).await;
 }
@@ -517,22 +608,29 @@ pub async fn a_release_in_the_background_is_not_waited_for(scene: Scene) {
     let (fragile, connection) = scene.fragile();
     let other = scene.manager();
     let ran = AtomicBool::new(false);
-    let body = async {
+    let body = async || {
         connection.cut();
         ran.store(true, Ordering::SeqCst);
         Instant::now()
     };
     let call = fragile
-        .lock(&scene.key)
+        .lock(lockruntime::raw(&scene.key))
         .lease(timing::LONG)
         .release_in_background();
     let ended = call.run(body).await.unwrap();
     scene.assert_by(ended.elapsed(), Duration::ZERO);
     assert!(ran.load(Ordering::SeqCst));
-    let busy = other.lock(&scene.key).try_acquire().await.unwrap_err();
+    let busy = other
+        .lock(lockruntime::raw(&scene.key))
+        .try_acquire()
+        .await
+        .unwrap_err();
     assert!(busy.is_busy(), "{busy}");
     connection.heal();
-    let next = timing::soon("it is released", other.lock(&scene.key).acquire());
+    let next = timing::soon(
+        "it is released",
+        other.lock(lockruntime::raw(&scene.key)).acquire(),
+    );
     next.await.unwrap().release().await.unwrap();
     scene.end(0).await;
 }

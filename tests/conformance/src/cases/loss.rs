@@ -15,14 +15,14 @@ pub async fn a_held_lock_is_renewed_under_the_same_token(scene: Scene) {
     let (manager, other) = (scene.manager(), scene.manager());
     let lease = timing::lease();
     let guard = manager
-        .lock(&scene.key)
+        .lock(lockruntime::raw(&scene.key))
         .lease(lease)
         .acquire()
         .await
         .unwrap();
     let rival = tokio::spawn({
         let key = scene.key.clone();
-        async move { other.lock(&key).acquire().await }
+        async move { other.lock(lockruntime::raw(&key)).acquire().await }
     });
     scene.until_waiting(1).await;
     for _ in 0..if scene.is_virtual() { 10 } else { 2 } {
@@ -55,7 +55,7 @@ pub async fn a_function_is_stopped_before_it_is_replaced(scene: Scene) {
     // thread can't make a timely poll look late.
     let (polled, ran) = (Mutex::new(Instant::now()), Mutex::new(None));
     let replaced = OnceLock::new();
-    let body = async {
+    let body = async || {
         loop {
             let now = *polled.lock().unwrap();
             *ran.lock().unwrap() = Some(now);
@@ -65,7 +65,7 @@ pub async fn a_function_is_stopped_before_it_is_replaced(scene: Scene) {
             timing::pass(timing::millis(1)).await;
         }
     };
-    let mut call = pin!(fragile.lock(&scene.key).run(body));
+    let mut call = pin!(fragile.lock(lockruntime::raw(&scene.key)).run(body));
     let first = poll_fn(|context| {
         *polled.lock().unwrap() = Instant::now();
         call.as_mut().poll(context)
@@ -76,8 +76,8 @@ pub async fn a_function_is_stopped_before_it_is_replaced(scene: Scene) {
         })
         .await;
         connection.cut();
-        let body = async { *replaced.get_or_init(Instant::now) };
-        other.lock(&scene.key).run(body).await
+        let body = async || *replaced.get_or_init(Instant::now);
+        other.lock(lockruntime::raw(&scene.key)).run(body).await
     };
     let both = async { tokio::join!(first, second) };
     let (first, entered) = timing::soon("both calls return", both).await;
@@ -105,11 +105,18 @@ pub async fn a_function_is_stopped_before_it_is_replaced(scene: Scene) {
 pub async fn a_late_release_leaves_the_next_holder_alone(scene: Scene) {
     let (fragile, connection) = scene.fragile();
     let other = scene.manager();
-    let guard = fragile.lock(&scene.key).acquire().await.unwrap();
-    connection.cut();
-    let second = timing::soon("the lease ends", other.lock(&scene.key).acquire())
+    let guard = fragile
+        .lock(lockruntime::raw(&scene.key))
+        .acquire()
         .await
         .unwrap();
+    connection.cut();
+    let second = timing::soon(
+        "the lease ends",
+        other.lock(lockruntime::raw(&scene.key)).acquire(),
+    )
+    .await
+    .unwrap();
     assert!(second.fencing_token() > guard.fencing_token() && !guard.is_held());
     connection.heal();
     let error = guard.release().await.unwrap_err();
@@ -119,7 +126,11 @@ pub async fn a_late_release_leaves_the_next_holder_alone(scene: Scene) {
         (held.owner, held.token),
         (second.owner_token(), second.fencing_token())
     );
-    let refused = scene.manager().lock(&scene.key).try_acquire().await;
+    let refused = scene
+        .manager()
+        .lock(lockruntime::raw(&scene.key))
+        .try_acquire()
+        .await;
     assert!(second.is_held() && refused.unwrap_err().is_busy());
     second.release().await.unwrap();
     scene.end(1).await;
@@ -128,7 +139,11 @@ pub async fn a_late_release_leaves_the_next_holder_alone(scene: Scene) {
 /// The guard's `lost` completes.
 pub async fn a_guard_learns_of_its_loss(scene: Scene) {
     let (fragile, connection) = scene.fragile();
-    let guard = fragile.lock(&scene.key).acquire().await.unwrap();
+    let guard = fragile
+        .lock(lockruntime::raw(&scene.key))
+        .acquire()
+        .await
+        .unwrap();
     connection.cut();
     let start = Instant::now();
     assert_eq!(
@@ -145,12 +160,20 @@ pub async fn a_guard_learns_of_its_loss(scene: Scene) {
 /// An operator releases the lock long before its next renewal, and somebody else takes it.
 pub async fn a_release_reports_a_loss_that_nobody_had_noticed(scene: Scene) {
     let (manager, other) = (scene.manager(), scene.manager());
-    let guard = manager.lock(&scene.key).acquire().await.unwrap();
+    let guard = manager
+        .lock(lockruntime::raw(&scene.key))
+        .acquire()
+        .await
+        .unwrap();
     let owner = guard.owner_token();
     _ = scene
-        .ask(async |locks| locks.evict(&scene.key, owner).await)
+        .ask(async |locks| locks.evict(lockruntime::raw(&scene.key), owner).await)
         .await;
-    let theirs = other.lock(&scene.key).acquire().await.unwrap();
+    let theirs = other
+        .lock(lockruntime::raw(&scene.key))
+        .acquire()
+        .await
+        .unwrap();
     assert!(guard.release().await.unwrap_err().is_lost());
     assert_eq!(scene.held().await.token, theirs.fencing_token());
     theirs.release().await.unwrap();

@@ -24,8 +24,11 @@ impl Scene {
         is_answered: bool,
     ) -> Result<Option<u32>, LockError> {
         let fingerprint = amount.to_string();
-        let once = manager.lock(&self.key).once(ttl).fingerprint(&fingerprint);
-        let charge = async {
+        let once = manager
+            .lock(lockruntime::raw(&self.key))
+            .once(ttl)
+            .fingerprint(&fingerprint);
+        let charge = async || {
             start_effect();
             if is_answered { Ok(amount) } else { Err(()) }
         };
@@ -71,7 +74,13 @@ pub async fn another_fingerprint_does_not_run_at_a_mark_and_leaves_it_as_it_was(
     let retry = scene.pay_amount(&other, (100, DAY), true).await;
     assert_eq!(retry.unwrap(), Some(100));
     scene.refuses_amount(&other, 5_000, false).await;
-    manager.forget_result(&scene.key).await.unwrap();
+    assert_eq!(
+        manager
+            .forget_result(lockruntime::raw(&scene.key))
+            .await
+            .unwrap(),
+        lockruntime::Forgotten::Deleted
+    );
     scene.end(1).await;
 }
 
@@ -79,19 +88,30 @@ pub async fn a_resolved_value_only_goes_to_the_request_of_its_mark(scene: Scene)
     let (manager, other) = (scene.manager(), scene.manager());
     let first = scene.pay_amount(&manager, (100, DAY), false).await;
     assert_eq!(first.unwrap(), None);
-    let resolved = other.resolve(&scene.key, ready(Ok::<_, ()>(Resolution::Done(7))));
+    let resolved = other.resolve(lockruntime::raw(&scene.key), || {
+        ready(Ok::<_, ()>(Resolution::Done(7)))
+    });
     assert_eq!(resolved.await.unwrap(), Ok(Resolved::Done));
     scene.refuses_amount(&manager, 5_000, false).await;
     let retry = scene.pay_amount(&manager, (100, DAY), true).await;
     assert_eq!(retry.unwrap(), Some(7));
-    manager.forget_result(&scene.key).await.unwrap();
+    assert_eq!(
+        manager
+            .forget_result(lockruntime::raw(&scene.key))
+            .await
+            .unwrap(),
+        lockruntime::Forgotten::Deleted
+    );
     scene.end(0).await;
 }
 
 pub async fn a_mark_that_expires_while_its_function_runs_still_refuses_a_waiter(scene: Scene) {
     let (manager, other) = (scene.manager(), scene.manager());
-    let once = manager.lock(&scene.key).once(BRIEF).fingerprint("100");
-    let first = once.on_interrupted(OnInterrupted::Run).run(async {
+    let once = manager
+        .lock(lockruntime::raw(&scene.key))
+        .once(BRIEF)
+        .fingerprint("100");
+    let first = once.on_interrupted(OnInterrupted::Run).run(async || {
         start_effect();
         scene.until_waiting(1).await;
         timing::pass(BRIEF * 2).await;
@@ -102,7 +122,13 @@ pub async fn a_mark_that_expires_while_its_function_runs_still_refuses_a_waiter(
         scene.refuses_amount(&other, 5_000, true).await;
     };
     assert_eq!(join(first, waiter).await.0.unwrap(), Err(()));
-    manager.forget_result(&scene.key).await.unwrap();
+    assert_eq!(
+        manager
+            .forget_result(lockruntime::raw(&scene.key))
+            .await
+            .unwrap(),
+        lockruntime::Forgotten::Deleted
+    );
     scene.end(1).await;
 }
 
@@ -148,16 +174,30 @@ pub async fn forever_keeps_a_mark_and_its_resolved_result_for_a_century(scene: S
         .await;
     assert_eq!(first.unwrap(), None);
     assert!(is_century(scene.mark().await));
-    let resolved = manager.resolve(&scene.key, ready(Ok::<_, ()>(Resolution::Done(7))));
+    let resolved = manager.resolve(lockruntime::raw(&scene.key), || {
+        ready(Ok::<_, ()>(Resolution::Done(7)))
+    });
     assert_eq!(resolved.await.unwrap(), Ok(Resolved::Done));
     assert!(is_century(scene.result().await));
-    manager.forget_result(&scene.key).await.unwrap();
+    assert_eq!(
+        manager
+            .forget_result(lockruntime::raw(&scene.key))
+            .await
+            .unwrap(),
+        lockruntime::Forgotten::Deleted
+    );
 
     let paid = scene.pay_amount(&manager, (100, Duration::MAX), true).await;
     assert_eq!(paid.unwrap(), Some(100));
     assert!(is_century(scene.result().await));
     let decades = scene.pay_amount(&manager, (100, DAY * 7_300), true).await;
     assert!(decades.unwrap_err().to_string().contains("Duration::MAX"));
-    manager.forget_result(&scene.key).await.unwrap();
+    assert_eq!(
+        manager
+            .forget_result(lockruntime::raw(&scene.key))
+            .await
+            .unwrap(),
+        lockruntime::Forgotten::Deleted
+    );
     scene.end(0).await;
 }

@@ -20,10 +20,10 @@ impl Scene {
     /// Whether a function is told of an interrupted attempt. The function returns an error, which must change nothing.
     async fn is_told(&self, manager: &LockManager) -> bool {
         let asks = manager
-            .lock(&self.key)
+            .lock(lockruntime::raw(&self.key))
             .once(DAY)
             .on_interrupted(OnInterrupted::Run)
-            .run(async { Err::<(), _>(told()) });
+            .run(async || Err::<(), _>(told()));
         asks.await.unwrap().unwrap_err()
     }
 
@@ -45,10 +45,10 @@ impl Scene {
         };
         let call = tokio::spawn(async move {
             manager
-                .lock(&key)
+                .lock(lockruntime::raw(&key))
                 .once(keep)
                 .on_interrupted(OnInterrupted::Run)
-                .run::<(), (), _>(function)
+                .run::<(), (), _>(|| function)
                 .await
                 .map(drop)
         });
@@ -68,7 +68,14 @@ impl Scene {
             left > Some(DAY / 2) && left <= Some(DAY),
             "{cause}: {left:?}"
         );
-        assert!(manager.forget_result(&self.key).await.unwrap(), "{cause}");
+        assert_eq!(
+            manager
+                .forget_result(lockruntime::raw(&self.key))
+                .await
+                .unwrap(),
+            lockruntime::Forgotten::Deleted,
+            "{cause}"
+        );
         assert!(!self.is_told(manager).await, "{cause}: forgotten");
     }
 }
@@ -80,7 +87,13 @@ pub async fn every_interruption_leaves_a_mark(scene: Scene) {
 
     let (call, _panics) = scene.attempt(&manager, DAY).await;
     assert_eq!(scene.mark().await, None, "it still runs");
-    assert!(!other.forget_result(&scene.key).await.unwrap());
+    assert_eq!(
+        other
+            .forget_result(lockruntime::raw(&scene.key))
+            .await
+            .unwrap(),
+        lockruntime::Forgotten::Missing
+    );
     call.abort();
     scene.assert_marked(&other, "a drop").await;
 
@@ -90,24 +103,24 @@ pub async fn every_interruption_leaves_a_mark(scene: Scene) {
     scene.assert_marked(&other, "a panic").await;
 
     let capped = manager
-        .lock(&scene.key)
+        .lock(lockruntime::raw(&scene.key))
         .max_hold(timing::lease() / 2)
         .once(DAY)
         .on_interrupted(OnInterrupted::Run);
-    let capped = capped.run(std::future::pending::<Result<(), ()>>()).await;
+    let capped = capped.run(std::future::pending::<Result<(), ()>>).await;
     assert!(matches!(capped, Err(LockError::HoldCapReached { .. })));
     scene.assert_marked(&other, "max_hold").await;
 
     let inner = format!("{}-inner", scene.key);
     let inner = manager
-        .lock(&inner)
+        .lock(lockruntime::raw(&inner))
         .max_hold(timing::lease() / 2)
-        .run(std::future::pending::<()>());
+        .run(std::future::pending::<()>);
     let outer = manager
-        .lock(&scene.key)
+        .lock(lockruntime::raw(&scene.key))
         .once(DAY)
         .on_interrupted(OnInterrupted::Run)
-        .run(inner)
+        .run(|| inner)
         .await;
     assert!(matches!(outer, Ok(Err(LockError::HoldCapReached { .. }))));
     scene
@@ -142,13 +155,15 @@ pub async fn refuse_runs_nothing_until_the_mark_is_gone(scene: Scene) {
     let refusing = async |manager: &LockManager| {
         // a refusal does no work, so it doesn't keep the key
         let request = manager
-            .lock(&scene.key)
+            .lock(lockruntime::raw(&scene.key))
             .min_hold(DAY / 2)
             .once(DAY)
             .on_interrupted(OnInterrupted::Run);
-        let function = async { Ok::<_, ()>(told()) };
+        let function = async || Ok::<_, ()>(told());
         request
-            .on_interrupted(OnInterrupted::Refuse)
+            .on_interrupted(OnInterrupted::RefuseAfter(
+                lockruntime::EffectStart::AtStartEffect,
+            ))
             .run(function)
             .await
     };
@@ -161,17 +176,17 @@ pub async fn refuse_runs_nothing_until_the_mark_is_gone(scene: Scene) {
     for refused in [here, there, refusing(&other).await] {
         let error = refused.unwrap_err();
         assert!(
-            matches!(error, LockError::Interrupted { .. }) && !error.is_retryable(),
+            matches!(error, LockError::Interrupted { .. }) && !error.is_safe_to_retry(),
             "{error}"
         );
     }
     assert!(call.await.unwrap_err().is_panic());
     // a call that may run is told, and its success clears the mark
     let checked = other
-        .lock(&scene.key)
+        .lock(lockruntime::raw(&scene.key))
         .once(DAY)
         .on_interrupted(OnInterrupted::Run)
-        .run(async { Ok::<_, ()>(told()) })
+        .run(async || Ok::<_, ()>(told()))
         .await;
     assert!(checked.unwrap().unwrap().value);
     assert_eq!(scene.mark().await, None);
@@ -180,7 +195,13 @@ pub async fn refuse_runs_nothing_until_the_mark_is_gone(scene: Scene) {
         refusing(&manager).await.unwrap(),
         Ok(Done { value, replayed })
     );
-    assert!(other.forget_result(&scene.key).await.unwrap());
+    assert_eq!(
+        other
+            .forget_result(lockruntime::raw(&scene.key))
+            .await
+            .unwrap(),
+        lockruntime::Forgotten::Deleted
+    );
     scene.end(3).await;
 }
 
@@ -188,14 +209,20 @@ pub async fn a_call_that_never_began_leaves_no_mark(scene: Scene) {
     let (manager, other) = (scene.manager(), scene.manager());
     for waits in [false, true] {
         let guard = match waits {
-            true => Some(other.lock(&scene.key).acquire().await.unwrap()),
+            true => Some(
+                other
+                    .lock(lockruntime::raw(&scene.key))
+                    .acquire()
+                    .await
+                    .unwrap(),
+            ),
             false => None,
         };
         let begun = std::sync::OnceLock::new();
-        let function = async { Ok::<_, ()>(*begun.get_or_init(|| 1)) };
+        let function = async || Ok::<_, ()>(*begun.get_or_init(|| 1));
         let mut call = Box::pin(
             manager
-                .lock(&scene.key)
+                .lock(lockruntime::raw(&scene.key))
                 .once(DAY)
                 .on_interrupted(OnInterrupted::Run)
                 .run(function),
@@ -206,7 +233,13 @@ pub async fn a_call_that_never_began_leaves_no_mark(scene: Scene) {
             if !returned {
                 call.await.unwrap().unwrap();
             }
-            assert!(manager.forget_result(&scene.key).await.unwrap());
+            assert_eq!(
+                manager
+                    .forget_result(lockruntime::raw(&scene.key))
+                    .await
+                    .unwrap(),
+                lockruntime::Forgotten::Deleted
+            );
             continue;
         }
         if let Some(guard) = guard {
@@ -225,12 +258,12 @@ pub async fn a_call_that_never_began_leaves_no_mark(scene: Scene) {
 
 pub async fn an_error_that_arrives_late_still_removes_its_mark(scene: Scene) {
     let (manager, (fragile, connection)) = (scene.manager(), scene.fragile());
-    let function = async {
+    let function = async || {
         connection.cut();
         Err::<(), _>("no")
     };
     let failed = fragile
-        .lock(&scene.key)
+        .lock(lockruntime::raw(&scene.key))
         .once(DAY)
         .on_interrupted(OnInterrupted::Run)
         .run(function)
@@ -260,19 +293,28 @@ pub async fn a_mark_ends_with_the_time_of_once(scene: Scene) {
 pub async fn a_mark_can_be_forgotten_during_min_hold(scene: Scene) {
     let manager = scene.manager();
     let request = manager
-        .lock(&scene.key)
+        .lock(lockruntime::raw(&scene.key))
         .min_hold(DAY / 2)
         .max_hold(timing::lease() / 2);
     let capped = request
         .once(DAY)
         .on_interrupted(OnInterrupted::Run)
-        .run(std::future::pending::<Result<(), ()>>())
+        .run(std::future::pending::<Result<(), ()>>)
         .await;
     assert!(matches!(capped, Err(LockError::HoldCapReached { .. })));
     timing::until("the mark shows", async || scene.mark().await.is_some()).await;
-    assert!(manager.forget_result(&scene.key).await.unwrap());
+    assert_eq!(
+        manager
+            .forget_result(lockruntime::raw(&scene.key))
+            .await
+            .unwrap(),
+        lockruntime::Forgotten::Deleted
+    );
     let owner = scene.held().await.owner;
-    _ = manager.evict(&scene.key, owner).await.unwrap();
+    _ = manager
+        .evict(lockruntime::raw(&scene.key), owner)
+        .await
+        .unwrap();
     assert!(!scene.is_told(&manager).await);
     scene.end(0).await;
 }
@@ -283,9 +325,9 @@ pub async fn a_plain_call_with_on_mark_finds_the_mark_of_the_previous_holder(sce
     let (call, panics) = scene.attempt(&manager, DAY).await;
     let plain = |on_mark| {
         other
-            .lock(&scene.key)
+            .lock(lockruntime::raw(&scene.key))
             .on_mark(on_mark)
-            .run(async { told() })
+            .run(async || told())
     };
     let interrupt = async {
         scene.until_waiting(1).await;

@@ -14,11 +14,21 @@ const HANDOFFS: u32 = 20;
 
 /// Passes the lock back and forth between two managers, and returns how long that took.
 async fn pass_around(scene: &Scene, managers: [LockManager; 2]) -> Duration {
-    let guard = managers[1].lock(&scene.key).acquire().await.unwrap();
+    let guard = managers[1]
+        .lock(lockruntime::raw(&scene.key))
+        .acquire()
+        .await
+        .unwrap();
     let mut tasks = JoinSet::new();
     for index in 0..HANDOFFS as usize {
         let (manager, key) = (managers[index % 2].clone(), scene.key.clone());
-        tasks.spawn(async move { manager.lock(&key).run(async {}).await.unwrap() });
+        tasks.spawn(async move {
+            manager
+                .lock(lockruntime::raw(&key))
+                .run(async || {})
+                .await
+                .unwrap()
+        });
         scene.until_waiting(index + 1).await;
     }
     let start = Instant::now();

@@ -30,14 +30,14 @@ async fn begun<T>(
     let mut call = Box::pin({
         let (manager, begun) = (manager.clone(), Arc::clone(&begun));
         async move {
-            let body = async {
+            let body = async || {
                 begun.notify_one();
                 body.await
             };
             match &keys[..] {
-                [key] => manager.lock(key).run(body).await,
+                [key] => manager.lock(lockruntime::raw(key)).run(body).await,
                 keys => {
-                    let call = manager.lock_all(keys.iter().map(String::as_str));
+                    let call = manager.lock_all(keys.iter().map(lockruntime::raw));
                     call.run(body).await
                 }
             }
@@ -65,8 +65,15 @@ pub async fn a_nested_call_is_stopped_when_its_outer_call_ends(scene: Scene) {
             ran.store(true, Ordering::SeqCst);
         };
         let outer = begun(&manager, keys, body);
-        let nested = manager.lock(&scene.key).run(outer).await.unwrap();
-        let next = timing::soon("the next one enters", other.lock(&scene.key).acquire());
+        let nested = manager
+            .lock(lockruntime::raw(&scene.key))
+            .run(|| outer)
+            .await
+            .unwrap();
+        let next = timing::soon(
+            "the next one enters",
+            other.lock(lockruntime::raw(&scene.key)).acquire(),
+        );
         let next = next.await.unwrap();
         go.notify_one();
         let error = timing::soon("it is stopped", nested).await.unwrap_err();
@@ -74,7 +81,10 @@ pub async fn a_nested_call_is_stopped_when_its_outer_call_ends(scene: Scene) {
         assert!(!ran.load(Ordering::SeqCst), "it overlapped the next holder");
         assert!(next.is_held());
         next.release().await.unwrap();
-        let own = timing::soon("its own is released", other.lock(&own).acquire());
+        let own = timing::soon(
+            "its own is released",
+            other.lock(lockruntime::raw(&own)).acquire(),
+        );
         own.await.unwrap().release().await.unwrap();
     }
     scene.end(0).await;
@@ -84,17 +94,27 @@ pub async fn a_nested_call_is_stopped_when_its_outer_call_ends(scene: Scene) {
 pub async fn a_nested_call_is_stopped_when_a_nested_outer_call_ends(scene: Scene) {
     let manager = scene.manager();
     // no renewals, because each of them would wake the task too
-    let lock = || manager.lock(&scene.key).lease(timing::LONG).watchdog(false);
-    let middle = async {
+    let lock = || {
+        manager
+            .lock(lockruntime::raw(&scene.key))
+            .lease(timing::LONG)
+            .watchdog(false)
+    };
+    let middle = async || {
         let (manager, key) = (manager.clone(), scene.key.clone());
-        let mut inner = Box::pin(async move { manager.lock(&key).run(pending::<()>()).await });
+        let mut inner = Box::pin(async move {
+            manager
+                .lock(lockruntime::raw(&key))
+                .run(pending::<()>)
+                .await
+        });
         assert!(inner.as_mut().now_or_never().is_none());
         let task = tokio::spawn(inner);
         // so that the end of this function has to wake the task
         timing::pass(timing::TICK).await;
         Some(task)
     };
-    let outer = async {
+    let outer = async || {
         let task = lock().run(middle).await.unwrap().unwrap();
         timing::soon("it is stopped", task).await.unwrap()
     };
@@ -106,14 +126,18 @@ pub async fn a_nested_call_is_stopped_when_a_nested_outer_call_ends(scene: Scene
 /// The outer function releases its lock while nested calls run, or wait for their turn.
 pub async fn an_early_release_stops_nested_calls(scene: Scene) {
     let manager = scene.manager();
-    let nested = || manager.lock(&scene.key).run(pending::<()>());
-    let body = async {
+    let nested = || {
+        manager
+            .lock(lockruntime::raw(&scene.key))
+            .run(pending::<()>)
+    };
+    let body = async || {
         let held_lock = lockruntime::current().unwrap();
         let keys = vec![scene.key.clone()];
         let running = begun(&manager, keys, pending::<()>()).await;
         tokio::join!(running, nested(), held_lock.release())
     };
-    let call = manager.lock(&scene.key).run(body);
+    let call = manager.lock(lockruntime::raw(&scene.key)).run(body);
     let (running, waiting, released) = timing::soon("both are stopped", call).await.unwrap();
     released.unwrap();
     for error in [running.unwrap_err(), waiting.unwrap_err()] {
@@ -125,7 +149,7 @@ pub async fn an_early_release_stops_nested_calls(scene: Scene) {
 /// With `OnLost::Continue` the outer function runs on after a loss, but nested calls under its lock are stopped.
 pub async fn a_loss_stops_nested_calls_under_a_function_that_runs_on(scene: Scene) {
     let (fragile, connection) = scene.fragile();
-    let body = async {
+    let body = async || {
         let keys = vec![scene.key.clone()];
         let nested = begun(&fragile, keys, pending::<()>()).await;
         connection.cut();
@@ -133,7 +157,10 @@ pub async fn a_loss_stops_nested_calls_under_a_function_that_runs_on(scene: Scen
         connection.heal();
         error
     };
-    let call = fragile.lock(&scene.key).on_lost(OnLost::Continue).run(body);
+    let call = fragile
+        .lock(lockruntime::raw(&scene.key))
+        .on_lost(OnLost::Continue)
+        .run(body);
     let error = timing::soon("the nested one is stopped", call).await;
     assert_lost(&error.unwrap(), LossReason::LeaseOver, &scene.key);
     scene.end(1).await;
@@ -144,22 +171,31 @@ pub async fn nested_calls_share_the_lock_and_a_spawned_task_does_not(scene: Scen
     let token = || lockruntime::current().unwrap().fencing_token();
     let nested = || {
         manager
-            .lock(&scene.key)
+            .lock(lockruntime::raw(&scene.key))
             .wait(timing::TIMEOUT)
-            .run(async { token() })
+            .run(async || token())
     };
-    let body = async {
+    let body = async || {
         let outer = token();
         assert_eq!(nested().await.unwrap(), outer);
         let (one, two) = tokio::join!(nested(), nested());
         assert_eq!((one.unwrap(), two.unwrap()), (outer, outer));
         let (manager, key) = (manager.clone(), scene.key.clone());
-        let rival =
-            tokio::spawn(async move { manager.lock(&key).wait(timing::TICK).run(async {}).await });
+        let rival = tokio::spawn(async move {
+            manager
+                .lock(lockruntime::raw(&key))
+                .wait(timing::TICK)
+                .run(async || {})
+                .await
+        });
         assert!(rival.await.unwrap().unwrap_err().is_busy());
         outer
     };
-    let outer = manager.lock(&scene.key).run(body).await.unwrap();
+    let outer = manager
+        .lock(lockruntime::raw(&scene.key))
+        .run(body)
+        .await
+        .unwrap();
     assert!(nested().await.unwrap() > outer, "it was released");
     scene.end(0).await;
 }

@@ -29,18 +29,30 @@ fn done(value: usize, replayed: bool) -> Done<usize> {
 impl Scene {
     async fn once(&self, manager: &LockManager, runs: &AtomicUsize) -> Paid {
         manager
-            .lock(&self.key)
+            .lock(lockruntime::raw(&self.key))
             .once(DAY)
             .on_interrupted(lockruntime::OnInterrupted::Run)
-            .run(pay(runs))
+            .run(|| pay(runs))
             .await
     }
 
     /// Deletes the result, so that nothing is left.
     async fn forget(&self, manager: &LockManager) {
         assert!(self.result().await > Some(DAY / 2));
-        assert!(manager.forget_result(&self.key).await.unwrap());
-        assert!(!manager.forget_result(&self.key).await.unwrap());
+        assert_eq!(
+            manager
+                .forget_result(lockruntime::raw(&self.key))
+                .await
+                .unwrap(),
+            lockruntime::Forgotten::Deleted
+        );
+        assert_eq!(
+            manager
+                .forget_result(lockruntime::raw(&self.key))
+                .await
+                .unwrap(),
+            lockruntime::Forgotten::Missing
+        );
     }
 }
 
@@ -49,14 +61,14 @@ pub async fn later_calls_get_the_value(scene: Scene) {
     let (manager, other, runs) = (scene.manager(), scene.manager(), AtomicUsize::new(0));
     let lock = || {
         manager
-            .lock(&scene.key)
+            .lock(lockruntime::raw(&scene.key))
             .once(DAY)
             .on_interrupted(lockruntime::OnInterrupted::Run)
     };
-    let failed = lock().run(async { Err::<usize, _>("no") }).await;
+    let failed = lock().run(async || Err::<usize, _>("no")).await;
     assert_eq!(failed.unwrap(), Err("no"));
     let begun = Notify::new();
-    let endless = lock().run(async {
+    let endless = lock().run(async || {
         begun.notify_one();
         std::future::pending::<Result<usize, String>>().await
     });
@@ -69,7 +81,7 @@ pub async fn later_calls_get_the_value(scene: Scene) {
     for manager in [&manager, &other, &manager] {
         assert_eq!(scene.once(manager, &runs).await.unwrap(), Ok(done(1, true)));
     }
-    let tried = lock().try_run(pay(&runs)).await.unwrap();
+    let tried = lock().try_run(|| pay(&runs)).await.unwrap();
     assert_eq!(tried, Ok(done(1, true)));
     scene.assert_free(&manager).await;
     scene.forget(&other).await;
@@ -94,12 +106,12 @@ pub async fn waiting_calls_get_the_value(scene: Scene) {
     let first = {
         let (manager, key, finish) = (manager.clone(), scene.key.clone(), Arc::clone(&finish));
         tokio::spawn(async move {
-            let function = async {
+            let function = async || {
                 finish.notified().await;
                 Ok::<_, String>(0)
             };
             manager
-                .lock(&key)
+                .lock(lockruntime::raw(&key))
                 .once(DAY)
                 .on_interrupted(lockruntime::OnInterrupted::Run)
                 .run(function)
@@ -115,15 +127,19 @@ pub async fn waiting_calls_get_the_value(scene: Scene) {
         let (key, runs, log) = (scene.key.clone(), Arc::clone(&runs), Arc::clone(&log));
         calls.spawn(async move {
             if waiting == 3 || waiting == 8 {
-                let guard = manager.lock(&key).acquire().await.unwrap();
+                let guard = manager
+                    .lock(lockruntime::raw(&key))
+                    .acquire()
+                    .await
+                    .unwrap();
                 log.note(waiting.to_string());
                 return guard.release().await.unwrap();
             }
             let paid = manager
-                .lock(&key)
+                .lock(lockruntime::raw(&key))
                 .once(DAY)
                 .on_interrupted(lockruntime::OnInterrupted::Run)
-                .run(pay(&runs))
+                .run(|| pay(&runs))
                 .await;
             assert_eq!(paid.unwrap(), Ok(done(0, true)), "{waiting}");
         });
@@ -143,12 +159,12 @@ pub async fn waiting_calls_get_the_value(scene: Scene) {
 pub async fn a_result_is_stored_after_an_outage(scene: Scene) {
     let (manager, (fragile, connection)) = (scene.manager(), scene.fragile());
     let runs = AtomicUsize::new(0);
-    let function = async {
+    let function = async || {
         connection.cut();
         Ok::<_, String>(7)
     };
     let paid = fragile
-        .lock(&scene.key)
+        .lock(lockruntime::raw(&scene.key))
         .once(DAY)
         .on_interrupted(lockruntime::OnInterrupted::Run)
         .run(function)
@@ -181,10 +197,10 @@ pub async fn results_expire(scene: Scene) {
     let keep = timing::millis(100);
     let pay = || {
         manager
-            .lock(&scene.key)
+            .lock(lockruntime::raw(&scene.key))
             .once(keep)
             .on_interrupted(lockruntime::OnInterrupted::Run)
-            .run(pay(&runs))
+            .run(|| pay(&runs))
     };
     assert_eq!(pay().await.unwrap(), Ok(done(1, false)));
     let again = async {
@@ -206,30 +222,30 @@ pub async fn a_result_that_does_not_fit_is_an_error_and_no_second_run(scene: Sce
     let (manager, runs) = (scene.manager(), AtomicUsize::new(0));
     let lock = || {
         manager
-            .lock(&scene.key)
+            .lock(lockruntime::raw(&scene.key))
             .once(DAY)
             .on_interrupted(lockruntime::OnInterrupted::Run)
     };
-    let paid = lock().fingerprint("100:ACME").run(pay(&runs)).await;
+    let paid = lock().fingerprint("100:ACME").run(|| pay(&runs)).await;
     assert_eq!(paid.unwrap(), Ok(done(1, false)));
-    let same = lock().fingerprint("100:ACME").run(pay(&runs)).await;
+    let same = lock().fingerprint("100:ACME").run(|| pay(&runs)).await;
     assert_eq!(same.unwrap(), Ok(done(1, true)));
-    let other = lock().fingerprint("200:ACME").run(pay(&runs)).await;
+    let other = lock().fingerprint("200:ACME").run(|| pay(&runs)).await;
     assert!(
         matches!(other, Err(LockError::OtherRequest { .. })),
         "{other:?}"
     );
     let text = lock()
-        .run(async { Ok::<String, String>(String::new()) })
+        .run(async || Ok::<String, String>(String::new()))
         .await;
     assert!(matches!(text, Err(LockError::NoResult { .. })), "{text:?}");
     scene.forget(&manager).await;
     let large = lock()
-        .run(async { Ok::<_, String>("x".repeat(300_000)) })
+        .run(async || Ok::<_, String>("x".repeat(300_000)))
         .await;
     assert_eq!(large.unwrap().unwrap().value.len(), 300_000);
     let again = lock()
-        .run(async { Ok::<_, String>("x".repeat(300_000)) })
+        .run(async || Ok::<_, String>("x".repeat(300_000)))
         .await;
     let text = again.unwrap_err().to_string();
     assert!(
@@ -245,18 +261,18 @@ pub async fn a_result_that_does_not_fit_is_an_error_and_no_second_run(scene: Sce
 pub async fn once_needs_a_lock_of_its_own(scene: Scene) {
     let (manager, runs) = (scene.manager(), AtomicUsize::new(0));
     let other = format!("{}-other", scene.key);
-    let mut requests = vec![manager.lock_all([&*scene.key, &*other])];
+    let mut requests = vec![manager.lock_all([&scene.key, &other].map(lockruntime::raw))];
     if scene.capabilities().shares {
         requests.extend([
-            manager.lock(&scene.key).permits(2),
-            manager.lock(&scene.key).read(),
+            manager.lock(lockruntime::raw(&scene.key)).permits(2),
+            manager.lock(lockruntime::raw(&scene.key)).read(),
         ]);
     }
     for request in requests {
         let refused = request
             .once(DAY)
             .on_interrupted(lockruntime::OnInterrupted::Run)
-            .run(pay(&runs))
+            .run(|| pay(&runs))
             .await;
         assert!(
             matches!(refused, Err(LockError::InvalidKey { .. })),
@@ -264,8 +280,8 @@ pub async fn once_needs_a_lock_of_its_own(scene: Scene) {
         );
     }
     let nested = manager
-        .lock(&scene.key)
-        .run(scene.once(&manager, &runs))
+        .lock(lockruntime::raw(&scene.key))
+        .run(|| scene.once(&manager, &runs))
         .await;
     let nested = nested.unwrap();
     assert!(
@@ -273,10 +289,10 @@ pub async fn once_needs_a_lock_of_its_own(scene: Scene) {
         "{nested:?}"
     );
     let none = manager
-        .lock(&scene.key)
+        .lock(lockruntime::raw(&scene.key))
         .once(Duration::ZERO)
         .on_interrupted(lockruntime::OnInterrupted::Run)
-        .run(pay(&runs))
+        .run(|| pay(&runs))
         .await;
     assert!(
         matches!(none, Err(LockError::InvalidLease { .. })),
@@ -347,13 +363,13 @@ pub async fn waiting_calls_get_a_value_that_has_expired(scene: Scene) {
     let managers = [(); 3].map(|()| scene.manager());
     let (keep, runs) = (timing::millis(20), AtomicUsize::new(0));
     let call = async |manager: &LockManager| {
-        let function = async {
+        let function = async || {
             scene.until_waiting(3).await;
             timing::pass(keep * 2).await;
             pay(&runs).await
         };
         let paid = manager
-            .lock(&scene.key)
+            .lock(lockruntime::raw(&scene.key))
             .once(keep)
             .on_interrupted(lockruntime::OnInterrupted::Run)
             .run(function)
@@ -373,12 +389,12 @@ pub async fn waiting_calls_get_a_value_that_has_expired(scene: Scene) {
 
 pub async fn a_function_with_once_outlasts_a_stall_of_half_its_lease(scene: Scene) {
     check_each_way(scene, async |manager, stall| {
-        let payment = async {
+        let payment = async || {
             stall.outlast().await;
             Ok::<(), ()>(())
         };
         let request = manager
-            .lock(stall.key())
+            .lock(lockruntime::raw(stall.key()))
             .once(timing::lease())
             .on_interrupted(lockruntime::OnInterrupted::Run);
         let done = request.run(payment).await?.unwrap();

@@ -24,10 +24,10 @@ impl Scene {
     /// Makes an attempt whose bank doesn't answer.
     async fn time_out(&self, manager: &LockManager, ttl: Duration) {
         let attempt = manager
-            .lock(&self.key)
+            .lock(lockruntime::raw(&self.key))
             .once(ttl)
             .on_interrupted(OnInterrupted::Run)
-            .run(async {
+            .run(async || {
                 start_effect();
                 Err::<u32, _>("no answer")
             });
@@ -36,25 +36,40 @@ impl Scene {
 
     /// Retries with `"refuse"`, and returns the receipt. A retry that runs pays with receipt 0.
     async fn retry(&self, manager: &LockManager) -> Result<u32, LockError> {
-        let once = manager.lock(&self.key).once(DAY).fingerprint("any amount");
-        let retry = once.on_interrupted(OnInterrupted::Refuse);
-        Ok(retry.run(ready(Ok::<_, ()>(0))).await?.unwrap().value)
+        let once = manager
+            .lock(lockruntime::raw(&self.key))
+            .once(DAY)
+            .fingerprint("any amount");
+        let retry = once.on_interrupted(OnInterrupted::RefuseAfter(
+            lockruntime::EffectStart::AtStartEffect,
+        ));
+        Ok(retry.run(|| ready(Ok::<_, ()>(0))).await?.unwrap().value)
     }
 
     async fn resolve(&self, manager: &LockManager, ask: impl Future<Output = Answer>) -> Resolved {
-        manager.resolve(&self.key, ask).await.unwrap().unwrap()
+        manager
+            .resolve(lockruntime::raw(&self.key), || ask)
+            .await
+            .unwrap()
+            .unwrap()
     }
 
     /// Connects a fragile manager. `resolve` ignores `wait`, so it would only give a slow login
     /// that manager's short `release_timeout`.
     async fn connect(&self, manager: &LockManager) {
-        let first = manager.lock(&self.key).run(async {});
+        let first = manager.lock(lockruntime::raw(&self.key)).run(async || {});
         timing::soon("it connects", first).await.unwrap();
         self.until_unused(&self.key).await;
     }
 
     async fn clean_up(&self, manager: &LockManager, warnings: usize) {
-        manager.forget_result(&self.key).await.unwrap();
+        assert_eq!(
+            manager
+                .forget_result(lockruntime::raw(&self.key))
+                .await
+                .unwrap(),
+            lockruntime::Forgotten::Deleted
+        );
         self.end(warnings).await;
     }
 }
@@ -64,16 +79,20 @@ pub async fn an_error_after_an_effect_refuses_the_duplicates_in_the_queue(scene:
     let charges = AtomicU32::new(0);
     let pay = async |manager: &LockManager| {
         let once = manager
-            .lock(&scene.key)
+            .lock(lockruntime::raw(&scene.key))
             .once(DAY)
             .on_interrupted(OnInterrupted::Run);
-        let call = once.on_interrupted(OnInterrupted::Refuse).run(async {
-            start_effect();
-            if charges.fetch_add(1, SeqCst) == 0 {
-                scene.until_waiting(9).await;
-            }
-            Err::<u32, _>("no answer")
-        });
+        let call = once
+            .on_interrupted(OnInterrupted::RefuseAfter(
+                lockruntime::EffectStart::AtStartEffect,
+            ))
+            .run(async || {
+                start_effect();
+                if charges.fetch_add(1, SeqCst) == 0 {
+                    scene.until_waiting(9).await;
+                }
+                Err::<u32, _>("no answer")
+            });
         matches!(call.await, Err(LockError::Interrupted { .. }))
     };
     let refused = join_all([&manager, &other].repeat(5).into_iter().map(pay)).await;
@@ -86,10 +105,10 @@ pub async fn a_declined_effect_removes_only_its_own_mark(scene: Scene) {
     let manager = scene.manager();
     let decline = async || {
         let attempt = manager
-            .lock(&scene.key)
+            .lock(lockruntime::raw(&scene.key))
             .once(DAY)
             .on_interrupted(OnInterrupted::Run)
-            .run(async {
+            .run(async || {
                 start_effect().did_not_happen();
                 Err::<u32, _>("declined")
             });
@@ -139,7 +158,9 @@ pub async fn a_question_without_an_answer_keeps_the_mark_and_its_ttl(scene: Scen
     let manager = scene.manager();
     scene.time_out(&manager, DAY / 4).await;
     let ttl = scene.mark().await;
-    let unknown = manager.resolve(&scene.key, ready(Answer::Err("unknown")));
+    let unknown = manager.resolve(lockruntime::raw(&scene.key), || {
+        ready(Answer::Err("unknown"))
+    });
     assert_eq!(unknown.await.unwrap(), Err("unknown"));
 
     let asking = Notify::new();
@@ -155,7 +176,7 @@ pub async fn a_question_without_an_answer_keeps_the_mark_and_its_ttl(scene: Scen
 
     let (fragile, connection) = scene.fragile();
     scene.connect(&fragile).await;
-    let crashes = fragile.resolve(&scene.key, async {
+    let crashes = fragile.resolve(lockruntime::raw(&scene.key), async || {
         connection.cut();
         pending::<Answer>().await
     });
@@ -201,10 +222,10 @@ pub async fn no_answer_replaces_a_late_result_that_arrives_during_the_question(s
         scene.time_out(&manager, DAY).await;
         let (paused, connection) = scene.fragile();
         let pays = paused
-            .lock(&scene.key)
+            .lock(lockruntime::raw(&scene.key))
             .once(DAY)
             .on_interrupted(OnInterrupted::Run)
-            .run(async {
+            .run(async || {
                 connection.cut();
                 Ok::<u32, ()>(5)
             });
@@ -221,7 +242,13 @@ pub async fn no_answer_replaces_a_late_result_that_arrives_during_the_question(s
         assert_ne!(scene.resolve(&manager, ask).await, Resolved::Done);
         assert_eq!(scene.retry(&manager).await.unwrap(), 5, "{answer:?}");
         paused.shutdown(timing::TIMEOUT).await;
-        assert!(manager.forget_result(&scene.key).await.unwrap());
+        assert_eq!(
+            manager
+                .forget_result(lockruntime::raw(&scene.key))
+                .await
+                .unwrap(),
+            lockruntime::Forgotten::Deleted
+        );
     }
     scene.end(0).await;
 }
@@ -230,7 +257,7 @@ pub async fn a_late_not_done_is_an_error_and_keeps_the_mark_of_a_newer_attempt(s
     let (manager, (fragile, connection)) = (scene.manager(), scene.fragile());
     scene.time_out(&manager, DAY).await;
     scene.connect(&fragile).await;
-    let late = fragile.resolve(&scene.key, async {
+    let late = fragile.resolve(lockruntime::raw(&scene.key), async || {
         connection.stall();
         Answer::Ok(Resolution::NotDone)
     });
@@ -249,11 +276,11 @@ pub async fn an_entry_does_not_resolve_an_attempt_that_is_younger_than_it_says(s
     let entry = InterruptedKey::new(&scene.key, scene.mark().await.unwrap());
     // A longer TTL stands for the time that passes until the next attempt.
     scene.time_out(&manager, DAY).await;
-    let stale = manager.resolve(&entry, never_asked()).await.unwrap();
+    let stale = manager.resolve(&entry, || never_asked()).await.unwrap();
     assert_eq!(stale, Ok(Resolved::Busy));
 
     let entry = InterruptedKey::new(&scene.key, scene.mark().await.unwrap());
-    let fresh = manager.resolve(entry, ready(Answer::Ok(Resolution::NotDone)));
+    let fresh = manager.resolve(entry, || ready(Answer::Ok(Resolution::NotDone)));
     assert_eq!(fresh.await.unwrap(), Ok(Resolved::NotDone));
     scene.end(0).await;
 }

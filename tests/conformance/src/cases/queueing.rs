@@ -13,12 +13,16 @@ use crate::timing;
 /// A call waits exactly for `wait`. Then its function doesn't run, and no ticket is left.
 pub async fn a_wait_ends_at_its_limit(scene: Scene) {
     let (manager, other) = (scene.manager(), scene.manager());
-    let guard = manager.lock(&scene.key).acquire().await.unwrap();
+    let guard = manager
+        .lock(lockruntime::raw(&scene.key))
+        .acquire()
+        .await
+        .unwrap();
     let (limit, ran, start) = (timing::millis(150), AtomicBool::new(false), Instant::now());
     let call = other
-        .lock(&scene.key)
+        .lock(lockruntime::raw(&scene.key))
         .wait(limit)
-        .run(async { ran.store(true, Ordering::SeqCst) });
+        .run(async || ran.store(true, Ordering::SeqCst));
     let outcome = timing::soon("the wait ends", call).await;
     assert!(!ran.load(Ordering::SeqCst), "it ran without the lock");
     let error = outcome.unwrap_err();
@@ -41,14 +45,14 @@ pub async fn a_wait_ends_at_its_limit(scene: Scene) {
 pub async fn a_wait_of_zero_is_one_attempt(scene: Scene) {
     let (manager, other) = (scene.manager(), scene.manager());
     let guard = manager
-        .lock(&scene.key)
+        .lock(lockruntime::raw(&scene.key))
         .wait(Duration::ZERO)
         .acquire()
         .await
         .unwrap();
     let start = Instant::now();
     let error = other
-        .lock(&scene.key)
+        .lock(lockruntime::raw(&scene.key))
         .wait(Duration::ZERO)
         .acquire()
         .await
@@ -63,14 +67,21 @@ pub async fn a_wait_of_zero_is_one_attempt(scene: Scene) {
 /// The default: the wait has no limit while the storage replies.
 pub async fn without_a_wait_a_call_waits_until_it_has_the_lock(scene: Scene) {
     let unbounded = scene.manager_without_wait(scene.builder()).await;
-    let guard = scene.manager().lock(&scene.key).acquire().await.unwrap();
-    let call = unbounded.lock(&scene.key).lease(timing::lease());
+    let guard = scene
+        .manager()
+        .lock(lockruntime::raw(&scene.key))
+        .acquire()
+        .await
+        .unwrap();
+    let call = unbounded
+        .lock(lockruntime::raw(&scene.key))
+        .lease(timing::lease());
     let release = async {
         scene.until_waiting(1).await;
         timing::pass(timing::lease() * 2).await;
         guard.release().await.unwrap();
     };
-    let both = async { tokio::join!(call.run(async {}), release) };
+    let both = async { tokio::join!(call.run(async || {}), release) };
     timing::soon("the call runs", both).await.0.unwrap();
     scene.end(0).await;
 }
@@ -80,10 +91,12 @@ pub async fn without_a_wait_a_call_ends_after_an_outage_of_a_lease(scene: Scene)
     let unbounded = scene.manager_without_wait(builder).await;
     connection.cut();
     let start = Instant::now();
-    let call = unbounded.lock(&scene.key).lease(timing::lease());
-    let ended = timing::soon("the call ends", call.run(async {})).await;
+    let call = unbounded
+        .lock(lockruntime::raw(&scene.key))
+        .lease(timing::lease());
+    let ended = timing::soon("the call ends", call.run(async || {})).await;
     let (error, took) = (ended.unwrap_err(), start.elapsed());
-    assert!(error.is_retryable() && !error.is_busy(), "{error}");
+    assert!(error.is_safe_to_retry() && !error.is_busy(), "{error}");
     assert!(took >= timing::lease(), "after {took:?}: {error}");
     connection.heal();
     scene.end(0).await;
@@ -92,13 +105,17 @@ pub async fn without_a_wait_a_call_ends_after_an_outage_of_a_lease(scene: Scene)
 /// A waiter that is dropped leaves the queue, and doesn't delay the next one.
 pub async fn a_dropped_waiter_leaves_the_queue(scene: Scene) {
     let (manager, other) = (scene.manager(), scene.manager());
-    let guard = manager.lock(&scene.key).acquire().await.unwrap();
+    let guard = manager
+        .lock(lockruntime::raw(&scene.key))
+        .acquire()
+        .await
+        .unwrap();
     let mut waiters = Vec::new();
     for count in 1..=2 {
         let (other, key) = (other.clone(), scene.key.clone());
-        waiters.push(tokio::spawn(
-            async move { other.lock(&key).acquire().await },
-        ));
+        waiters.push(tokio::spawn(async move {
+            other.lock(lockruntime::raw(&key)).acquire().await
+        }));
         scene.until_waiting(count).await;
     }
     waiters[0].abort();
@@ -118,7 +135,11 @@ pub async fn a_dropped_waiter_leaves_the_queue(scene: Scene) {
 /// A process dies with ten waiters. The first of them is still handed the lock.
 pub async fn dead_waiters_cost_one_presence_together(scene: Scene) {
     let (manager, (fragile, connection)) = (scene.manager(), scene.fragile());
-    let guard = manager.lock(&scene.key).acquire().await.unwrap();
+    let guard = manager
+        .lock(lockruntime::raw(&scene.key))
+        .acquire()
+        .await
+        .unwrap();
     // A ticket may repeat its request while its manager connects. If the backend executed that
     // after the release, the dead waiter would get a whole lease. `health` waits for PostgreSQL's
     // listener, and its result isn't the subject of this case.
@@ -126,13 +147,23 @@ pub async fn dead_waiters_cost_one_presence_together(scene: Scene) {
     let mut dead = JoinSet::new();
     for _ in 0..10 {
         let (fragile, key) = (fragile.clone(), scene.key.clone());
-        dead.spawn(async move { fragile.lock(&key).lease(timing::LONG).acquire().await });
+        dead.spawn(async move {
+            fragile
+                .lock(lockruntime::raw(&key))
+                .lease(timing::LONG)
+                .acquire()
+                .await
+        });
     }
     scene.until_waiting(10).await;
     connection.cut();
     let start = Instant::now();
     guard.release().await.unwrap();
-    let next = timing::soon("the next one enters", manager.lock(&scene.key).acquire()).await;
+    let next = timing::soon(
+        "the next one enters",
+        manager.lock(lockruntime::raw(&scene.key)).acquire(),
+    )
+    .await;
     scene.assert_by(start.elapsed(), timing::lease() + timing::HEARTBEAT);
     dead.shutdown().await;
     connection.heal();

@@ -32,16 +32,20 @@ pub async fn the_end_of_the_callers_runtime_releases_the_lock(scene: Scene) {
 pub async fn callers_in_reject_mode_never_overtake_waiters(scene: Scene) {
     let (manager, other) = (scene.manager(), scene.manager());
     let log = Arc::new(Log::default());
-    let guard = manager.lock(&scene.key).acquire().await.unwrap();
+    let guard = manager
+        .lock(lockruntime::raw(&scene.key))
+        .acquire()
+        .await
+        .unwrap();
     let mut tasks = JoinSet::new();
     for index in 0..10 {
         let (other, key, log) = (other.clone(), scene.key.clone(), Arc::clone(&log));
         tasks.spawn(async move {
-            let body = async {
+            let body = async || {
                 log.note("waiter");
                 timing::pass(timing::millis(1)).await;
             };
-            other.lock(&key).run(body).await.unwrap();
+            other.lock(lockruntime::raw(&key)).run(body).await.unwrap();
         });
         scene.until_waiting(index + 1).await;
     }
@@ -50,7 +54,7 @@ pub async fn callers_in_reject_mode_never_overtake_waiters(scene: Scene) {
         let (key, log, refused) = (scene.key.clone(), Arc::clone(&log), Arc::clone(&refused));
         async move {
             loop {
-                match manager.lock(&key).try_acquire().await {
+                match manager.lock(lockruntime::raw(&key)).try_acquire().await {
                     Ok(guard) => {
                         log.note("barger");
                         return guard.release().await.unwrap();

@@ -26,9 +26,9 @@ pub async fn each_key_has_its_own_record_and_token(scene: Scene) {
     let (manager, other) = (scene.manager(), scene.manager());
     // not sorted, and one key twice
     let [c, a, b] = &keys(&scene, ["c", "a", "b"]);
-    let given = [c, a, b, a].map(String::as_str);
+    let given = [c, a, b, a].map(lockruntime::raw);
     let guard = manager
-        .lock_all(given)
+        .lock_all(&given)
         .lease(timing::LONG / 2)
         .acquire()
         .await
@@ -37,19 +37,23 @@ pub async fn each_key_has_its_own_record_and_token(scene: Scene) {
         .each()
         .map(|held_lock| held_lock.key().to_string())
         .collect();
-    assert_eq!(named, [c, a, b].map(String::as_str));
+    assert_eq!(named, [c, a, b].map(|key| &**key));
     assert_eq!(guard.key().as_str(), c);
     assert!(guard.is_held() && guard.remaining() <= timing::LONG / 2);
     let held_lock = guard.held_lock();
     for key in [a, b, c] {
         let held = scene.snapshot(key).await.held.unwrap();
-        let part = held_lock.of(key).unwrap();
+        let part = held_lock.of(lockruntime::raw(key)).unwrap();
         assert_eq!(
             (held.owner, held.token),
             (part.owner_token(), part.fencing_token())
         );
         assert!(part.is_held());
-        let busy = other.lock(key).try_acquire().await.unwrap_err();
+        let busy = other
+            .lock(lockruntime::raw(key))
+            .try_acquire()
+            .await
+            .unwrap_err();
         assert!(busy.is_busy() && busy.key() == key, "{busy}");
     }
     assert!(held_lock.of("boleto").is_none());
@@ -60,7 +64,7 @@ pub async fn each_key_has_its_own_record_and_token(scene: Scene) {
     for key in [a, b, c] {
         assert_free(&scene, key).await;
     }
-    let again = manager.lock_all(given).try_acquire().await.unwrap();
+    let again = manager.lock_all(&given).try_acquire().await.unwrap();
     for (before, after) in held_lock.each().zip(again.each()) {
         assert!(after.fencing_token() > before.fencing_token());
     }
@@ -72,10 +76,10 @@ pub async fn each_key_has_its_own_record_and_token(scene: Scene) {
 pub async fn a_refused_call_holds_no_key(scene: Scene) {
     let (manager, other) = (scene.manager(), scene.manager());
     let [a, b, c] = &keys(&scene, ["a", "b", "c"]);
-    let taken = other.lock(b).acquire().await.unwrap();
+    let taken = other.lock(lockruntime::raw(b)).acquire().await.unwrap();
     let request = || {
         manager
-            .lock_all([a, b, c].map(String::as_str))
+            .lock_all([a, b, c].map(lockruntime::raw))
             .min_hold(timing::LONG)
     };
     let start = Instant::now();
@@ -89,7 +93,7 @@ pub async fn a_refused_call_holds_no_key(scene: Scene) {
         assert_free(&scene, key).await;
     }
     let ran = AtomicU64::new(0);
-    let body = async { ran.fetch_add(1, Ordering::SeqCst) };
+    let body = async || ran.fetch_add(1, Ordering::SeqCst);
     let error = request().wait(timing::millis(100)).run(body).await;
     let error = error.unwrap_err();
     assert!(matches!(error, LockError::WaitTimedOut { .. }), "{error:?}");
@@ -98,7 +102,7 @@ pub async fn a_refused_call_holds_no_key(scene: Scene) {
         scene.until_unused(key).await;
     }
     taken.release().await.unwrap();
-    let empty = manager.lock_all([]).acquire().await.unwrap_err();
+    let empty = manager.lock_all([""; 0]).acquire().await.unwrap_err();
     assert!(matches!(empty, LockError::InvalidKey { .. }), "{empty:?}");
     scene.end(0).await;
 }
@@ -108,15 +112,15 @@ pub async fn one_wait_is_for_all_keys(scene: Scene) {
     let (manager, other) = (scene.manager(), scene.manager());
     let [a, b, _] = &keys(&scene, ["a", "b", "c"]);
     let (first, second) = (
-        other.lock(a).acquire().await.unwrap(),
-        other.lock(b).acquire().await.unwrap(),
+        other.lock(lockruntime::raw(a)).acquire().await.unwrap(),
+        other.lock(lockruntime::raw(b)).acquire().await.unwrap(),
     );
     let wait = timing::millis(600);
     let start = Instant::now();
     let call = tokio::spawn({
         let (manager, keys) = (manager.clone(), [b.clone(), a.clone()]);
         async move {
-            let call = manager.lock_all(keys.iter().map(String::as_str));
+            let call = manager.lock_all(keys.iter().map(lockruntime::raw));
             call.wait(wait).acquire().await.map(drop).unwrap_err()
         }
     });
@@ -153,7 +157,7 @@ pub async fn opposite_orders_do_not_deadlock(scene: Scene) {
         let inside = Arc::clone(&inside);
         tasks.spawn(async move {
             for _ in 0..5 {
-                let body = async {
+                let body = async || {
                     let held_lock = lockruntime::current().unwrap();
                     let places: Vec<_> = held_lock
                         .each()
@@ -173,7 +177,7 @@ pub async fn opposite_orders_do_not_deadlock(scene: Scene) {
                         inside[*index].fetch_sub(1, Ordering::SeqCst);
                     }
                 };
-                let call = manager.lock_all(keys.iter().map(String::as_str));
+                let call = manager.lock_all(keys.iter().map(lockruntime::raw));
                 call.wait(timing::TIMEOUT).run(body).await.unwrap();
             }
         });
@@ -186,12 +190,12 @@ pub async fn opposite_orders_do_not_deadlock(scene: Scene) {
 pub async fn a_call_that_is_dropped_half_way_releases_its_keys(scene: Scene) {
     let (manager, other) = (scene.manager(), scene.manager());
     let [a, b, _] = &keys(&scene, ["a", "b", "c"]);
-    let taken = other.lock(b).acquire().await.unwrap();
+    let taken = other.lock(lockruntime::raw(b)).acquire().await.unwrap();
     let call = tokio::spawn({
         let (manager, keys) = (manager.clone(), [a.clone(), b.clone()]);
         async move {
             let call = manager
-                .lock_all(keys.iter().map(String::as_str))
+                .lock_all(keys.iter().map(lockruntime::raw))
                 .lease(timing::LONG);
             call.acquire().await.map(drop)
         }
@@ -201,9 +205,19 @@ pub async fn a_call_that_is_dropped_half_way_releases_its_keys(scene: Scene) {
             !snapshot.waiting.is_empty()
         })
         .await;
-    assert!(other.lock(a).try_acquire().await.unwrap_err().is_busy());
+    assert!(
+        other
+            .lock(lockruntime::raw(a))
+            .try_acquire()
+            .await
+            .unwrap_err()
+            .is_busy()
+    );
     call.abort();
-    let first = timing::soon("the first is released", other.lock(a).acquire());
+    let first = timing::soon(
+        "the first is released",
+        other.lock(lockruntime::raw(a)).acquire(),
+    );
     first.await.unwrap().release().await.unwrap();
     scene
         .until_of(b, "it waits no longer", |snapshot| {
@@ -218,44 +232,73 @@ pub async fn a_call_that_is_dropped_half_way_releases_its_keys(scene: Scene) {
 pub async fn a_nested_call_locks_and_releases_only_the_missing_keys(scene: Scene) {
     let (manager, other) = (scene.manager(), scene.manager());
     let [a, b, c] = &keys(&scene, ["a", "b", "c"]);
-    let outer = async {
+    let outer = async || {
         let held_lock = lockruntime::current().unwrap();
-        let [of_b, of_c] = [b, c].map(|key| held_lock.of(key).unwrap().fencing_token());
-        let all = [c, b, a].map(String::as_str);
-        let inner = async {
+        let [of_b, of_c] =
+            [b, c].map(|key| held_lock.of(lockruntime::raw(key)).unwrap().fencing_token());
+        let all = [c, b, a].map(lockruntime::raw);
+        let inner = async || {
             let held_lock = lockruntime::current().unwrap();
             let tokens: Vec<_> = held_lock
                 .each()
                 .map(|held_lock| held_lock.fencing_token())
                 .collect();
             assert_eq!(tokens[..2], [of_c, of_b]);
-            assert!(other.lock(a).try_acquire().await.unwrap_err().is_busy());
+            assert!(
+                other
+                    .lock(lockruntime::raw(a))
+                    .try_acquire()
+                    .await
+                    .unwrap_err()
+                    .is_busy()
+            );
             // nested calls of one of the keys, and of all
-            manager.lock(b).run(async {}).await.unwrap();
-            manager.lock_all(all).run(async {}).await.unwrap();
+            manager
+                .lock(lockruntime::raw(b))
+                .run(async || {})
+                .await
+                .unwrap();
+            manager.lock_all(&all).run(async || {}).await.unwrap();
             held_lock.release().await.unwrap();
             // its own key is released, the outer call's are not
-            assert!(held_lock.of(b).unwrap().is_held() && !held_lock.of(a).unwrap().is_held());
+            assert!(
+                held_lock.of(lockruntime::raw(b)).unwrap().is_held()
+                    && !held_lock.of(lockruntime::raw(a)).unwrap().is_held()
+            );
         };
-        manager.lock_all(all).run(inner).await.unwrap();
+        manager.lock_all(&all).run(inner).await.unwrap();
         assert!(held_lock.is_held());
         assert_free(&scene, a).await;
         for key in [b, c] {
-            assert!(other.lock(key).try_acquire().await.unwrap_err().is_busy());
+            assert!(
+                other
+                    .lock(lockruntime::raw(key))
+                    .try_acquire()
+                    .await
+                    .unwrap_err()
+                    .is_busy()
+            );
         }
         // a guard can't be nested under a lock: the call returns an error, and holds nothing
-        let guard = manager.lock_all(all).acquire().await.unwrap_err();
-        let strict = manager.lock_all(all).reentrant(false).run(async {}).await;
+        let guard = manager.lock_all(&all).acquire().await.unwrap_err();
+        let strict = manager
+            .lock_all(&all)
+            .reentrant(false)
+            .run(async || {})
+            .await;
         for error in [guard, strict.unwrap_err()] {
             assert!(matches!(error, LockError::SelfDeadlock { .. }), "{error:?}");
         }
-        let refused = manager.lock_all(all).try_acquire().await.unwrap_err();
+        let refused = manager.lock_all(&all).try_acquire().await.unwrap_err();
         assert!(refused.is_busy(), "{refused:?}");
-        timing::soon("the first of them is released", other.lock(a).acquire())
-            .await
-            .unwrap()
+        timing::soon(
+            "the first of them is released",
+            other.lock(lockruntime::raw(a)).acquire(),
+        )
+        .await
+        .unwrap()
     };
-    let keys = [b, c].map(String::as_str);
+    let keys = [b, c].map(lockruntime::raw);
     let guard = manager.lock_all(keys).run(outer).await.unwrap();
     guard.release().await.unwrap();
     for key in [a, b, c] {
@@ -277,24 +320,24 @@ pub async fn nested_calls_take_turns_for_each_key(scene: Scene) {
                 .map(|name| format!("{}:{name}", scene.key))
                 .collect();
             for _ in 0..5 {
-                let body = async {
+                let body = async || {
                     assert_eq!(inside.fetch_add(1, Ordering::SeqCst), 0, "two bodies");
                     timing::pass(timing::millis(1)).await;
                     inside.fetch_sub(1, Ordering::SeqCst);
                 };
-                let call = manager.lock_all(keys.iter().map(String::as_str));
+                let call = manager.lock_all(keys.iter().map(lockruntime::raw));
                 call.run(body).await.unwrap();
             }
         }
     };
-    let body = async {
+    let body = async || {
         tokio::join!(
             nested(vec!["a", "b"]),
             nested(vec!["b", "a"]),
             nested(vec!["b"])
         )
     };
-    let call = manager.lock_all([a, b].map(String::as_str));
+    let call = manager.lock_all([a, b].map(lockruntime::raw));
     timing::soon("all are through", call.run(body))
         .await
         .unwrap();
@@ -306,13 +349,13 @@ pub async fn without_a_watchdog_the_lease_begins_with_the_last_key(scene: Scene)
     let (manager, other) = (scene.manager(), scene.manager());
     let [a, b, _] = &keys(&scene, ["a", "b", "c"]);
     let lease = timing::lease();
-    let taken = other.lock(b).acquire().await.unwrap();
+    let taken = other.lock(lockruntime::raw(b)).acquire().await.unwrap();
     let request = manager
-        .lock_all([a, b].map(String::as_str))
+        .lock_all([a, b].map(lockruntime::raw))
         .watchdog(false)
         .lease(lease)
         .wait(timing::TIMEOUT);
-    let call = request.run(std::future::pending::<()>());
+    let call = request.run(std::future::pending::<()>);
     let free = async {
         timing::pass(lease * 5 / 4).await;
         let freed = Instant::now();

@@ -41,20 +41,26 @@ impl Scene {
     ) -> JoinHandle<Outcome> {
         let waiter = tokio::spawn({
             let (manager, key) = (manager.clone(), self.key.clone());
-            async move { configure(manager.lock(&key)).acquire().await }
+            async move {
+                configure(manager.lock(lockruntime::raw(&key)))
+                    .acquire()
+                    .await
+            }
         });
         self.until_waiting(rank).await;
         waiter
     }
 
     async fn refused(&self, manager: &LockManager, configure: Configure) {
-        let refused = configure(manager.lock(&self.key)).try_acquire().await;
+        let refused = configure(manager.lock(lockruntime::raw(&self.key)))
+            .try_acquire()
+            .await;
         let error = refused.unwrap_err();
         assert!(matches!(error, LockError::Busy { .. }), "{error}");
     }
 
     async fn taken(&self, manager: &LockManager, configure: Configure) -> LockGuard {
-        configure(manager.lock(&self.key))
+        configure(manager.lock(lockruntime::raw(&self.key)))
             .try_acquire()
             .await
             .unwrap()
@@ -77,7 +83,7 @@ pub async fn as_many_functions_run_as_there_are_permits(scene: Scene) {
             let (inside, most, tokens) = (inside.clone(), most.clone(), tokens.clone());
             tasks.spawn(async move {
                 for _ in 0..5 {
-                    let body = async {
+                    let body = async || {
                         let now = inside.fetch_add(1, Ordering::SeqCst) + 1;
                         most.fetch_max(now, Ordering::SeqCst);
                         let held_lock = lockruntime::current().unwrap();
@@ -89,7 +95,12 @@ pub async fn as_many_functions_run_as_there_are_permits(scene: Scene) {
                         timing::pass(timing::millis(2)).await;
                         inside.fetch_sub(1, Ordering::SeqCst);
                     };
-                    manager.lock(&key).permits(2).run(body).await.unwrap();
+                    manager
+                        .lock(lockruntime::raw(&key))
+                        .permits(2)
+                        .run(body)
+                        .await
+                        .unwrap();
                 }
             });
         }
@@ -224,9 +235,9 @@ pub async fn callers_must_agree_on_how_they_share(scene: Scene) {
             (expected, Sharing::Permits(2)),
             "{error}"
         );
-        assert!(!error.is_busy() && !error.is_retryable());
+        assert!(!error.is_busy() && !error.is_safe_to_retry());
     };
-    let request = || other.lock(&scene.key);
+    let request = || other.lock(lockruntime::raw(&scene.key));
     differs(request().permits(3).acquire().await, Sharing::Permits(3));
     differs(
         request().permits(1).try_acquire().await,
@@ -241,7 +252,13 @@ pub async fn callers_must_agree_on_how_they_share(scene: Scene) {
     let writer = entered("the writer enters", writer).await;
     let late = tokio::spawn({
         let (other, key) = (other.clone(), scene.key.clone());
-        async move { other.lock(&key).permits(3).acquire().await }
+        async move {
+            other
+                .lock(lockruntime::raw(&key))
+                .permits(3)
+                .acquire()
+                .await
+        }
     });
     scene.until_waiting(2).await;
     writer.release().await.unwrap();
@@ -258,7 +275,10 @@ pub async fn callers_must_agree_on_how_they_share(scene: Scene) {
 pub async fn each_holder_has_its_own_lease(scene: Scene) {
     let (manager, (fragile, connection)) = (scene.manager(), scene.fragile());
     let permit = async |manager: &LockManager| {
-        let request = manager.lock(&scene.key).permits(2).lease(timing::lease());
+        let request = manager
+            .lock(lockruntime::raw(&scene.key))
+            .permits(2)
+            .lease(timing::lease());
         request.acquire().await.unwrap()
     };
     let (lives, cut_off) = (permit(&manager).await, permit(&fragile).await);
@@ -268,7 +288,10 @@ pub async fn each_holder_has_its_own_lease(scene: Scene) {
     // its permit is free when its lease ends, while the other holder is renewed
     let next = timing::soon(
         "a permit comes back",
-        manager.lock(&scene.key).permits(2).acquire(),
+        manager
+            .lock(lockruntime::raw(&scene.key))
+            .permits(2)
+            .acquire(),
     );
     let next = next.await.unwrap();
     assert!(lives.is_held() && next.is_held() && !cut_off.is_held());
@@ -286,18 +309,32 @@ pub async fn each_holder_has_its_own_limits(scene: Scene) {
     let manager = scene.manager();
     let least = timing::millis(200);
     let start = tokio::time::Instant::now();
-    let short = manager.lock(&scene.key).permits(2).min_hold(least);
-    short.run(async {}).await.unwrap();
-    let other_holder = manager.lock(&scene.key).permits(2).lease(timing::LONG / 2);
+    let short = manager
+        .lock(lockruntime::raw(&scene.key))
+        .permits(2)
+        .min_hold(least);
+    short.run(async || {}).await.unwrap();
+    let other_holder = manager
+        .lock(lockruntime::raw(&scene.key))
+        .permits(2)
+        .lease(timing::LONG / 2);
     let other_holder = other_holder.try_acquire().await.unwrap();
     other_holder.extend(timing::LONG).await.unwrap();
     assert!(other_holder.remaining() > timing::LONG / 2);
-    let next = manager.lock(&scene.key).permits(2).acquire().await.unwrap();
+    let next = manager
+        .lock(lockruntime::raw(&scene.key))
+        .permits(2)
+        .acquire()
+        .await
+        .unwrap();
     scene.assert_at(start.elapsed(), least);
     next.release().await.unwrap();
     other_holder.release().await.unwrap();
-    let most = manager.lock(&scene.key).read().max_hold(timing::millis(50));
-    let ended = most.run(std::future::pending::<()>()).await.unwrap_err();
+    let most = manager
+        .lock(lockruntime::raw(&scene.key))
+        .read()
+        .max_hold(timing::millis(50));
+    let ended = most.run(std::future::pending::<()>).await.unwrap_err();
     assert!(matches!(ended, LockError::HoldCapReached { .. }), "{ended}");
     scene.end(0).await;
 }
@@ -305,30 +342,30 @@ pub async fn each_holder_has_its_own_limits(scene: Scene) {
 /// A nested reader runs under a writer. A nested writer under a reader would wait for itself, so it gets an error.
 pub async fn a_nested_call_gets_no_more_access_than_its_outer_call(scene: Scene) {
     let manager = scene.manager();
-    let request = || manager.lock(&scene.key);
+    let request = || manager.lock(lockruntime::raw(&scene.key));
     let token = || lockruntime::current().unwrap().fencing_token();
-    let nested = async {
+    let nested = async || {
         let outer = token();
-        let inner = request().read().run(async { token() }).await;
+        let inner = request().read().run(async || token()).await;
         assert_eq!(inner.unwrap(), outer, "no request, the same grant");
-        request().write().run(async {}).await.unwrap();
+        request().write().run(async || {}).await.unwrap();
         // inside a writer, a nested reader counts as a reader
-        let up = async { request().write().run(async {}).await };
+        let up = async || request().write().run(async || {}).await;
         request().read().run(up).await.unwrap().unwrap_err()
     };
     let error = request().write().run(nested).await.unwrap();
     assert!(matches!(error, LockError::SelfDeadlock { .. }), "{error}");
 
-    let nested = async {
-        request().read().run(async {}).await.unwrap();
+    let nested = async || {
+        request().read().run(async || {}).await.unwrap();
         // nested readers run at the same time
         let both = tokio::sync::Barrier::new(2);
-        let reads = || request().read().run(both.wait());
+        let reads = || request().read().run(|| both.wait());
         let (one, two) = tokio::join!(reads(), reads());
         assert!(one.is_ok() && two.is_ok());
         (
-            request().write().run(async {}).await.unwrap_err(),
-            request().run(async {}).await.unwrap_err(),
+            request().write().run(async || {}).await.unwrap_err(),
+            request().run(async || {}).await.unwrap_err(),
         )
     };
     let (write, plain) = request().read().run(nested).await.unwrap();
@@ -340,13 +377,13 @@ pub async fn a_nested_call_gets_no_more_access_than_its_outer_call(scene: Scene)
         assert!(error.to_string().contains("access = \"write\""), "{error}");
     }
     // A nested guard can't share the lock, but it asks for no upgrade.
-    let guard = async { request().read().acquire().await.unwrap_err() };
+    let guard = async || request().read().acquire().await.unwrap_err();
     let advice = request().read().run(guard).await.unwrap().to_string();
     assert!(advice.contains("LockRequest::run"), "{advice}");
 
-    let nested = async {
-        request().permits(2).run(async {}).await.unwrap();
-        request().permits(3).run(async {}).await.unwrap_err()
+    let nested = async || {
+        request().permits(2).run(async || {}).await.unwrap();
+        request().permits(3).run(async || {}).await.unwrap_err()
     };
     let error = request().permits(2).run(nested).await.unwrap();
     assert!(matches!(error, LockError::PermitsDiffer { .. }), "{error}");
@@ -357,17 +394,24 @@ pub async fn a_nested_call_gets_no_more_access_than_its_outer_call(scene: Scene)
 pub async fn shared_locks_have_several_keys_waits_and_max_waiters(scene: Scene) {
     let (manager, other) = (scene.manager(), scene.manager());
     let second = format!("{}:2", scene.key);
-    let both = || [scene.key.as_str(), second.as_str()];
+    let both = || [&scene.key, &second].map(lockruntime::raw);
     let one = manager.lock_all(both()).read().acquire().await.unwrap();
     let two = other.lock_all(both()).read().acquire().await.unwrap();
-    let waits = other.lock(&second).write().wait(timing::millis(50));
+    let waits = other
+        .lock(lockruntime::raw(&second))
+        .write()
+        .wait(timing::millis(50));
     let error = waits.acquire().await.unwrap_err();
     assert!(matches!(error, LockError::WaitTimedOut { .. }), "{error}");
-    let skips = other.lock(&second).write().acquire_or_skip().await;
+    let skips = other
+        .lock(lockruntime::raw(&second))
+        .write()
+        .acquire_or_skip()
+        .await;
     assert!(skips.unwrap().is_none());
     let waiter = scene.waits(&other, as_writer, 1).await;
     let full = manager
-        .lock(&scene.key)
+        .lock(lockruntime::raw(&scene.key))
         .read()
         .max_waiters(1)
         .acquire()
@@ -395,15 +439,19 @@ pub async fn shared_locks_have_several_keys_waits_and_max_waiters(scene: Scene) 
 
 pub async fn a_reader_outlasts_a_stall_of_half_its_lease(scene: Scene) {
     check_each_way(scene, async |manager, stall| {
-        manager.lock(stall.key()).read().run(stall.outlast()).await
+        manager
+            .lock(lockruntime::raw(stall.key()))
+            .read()
+            .run(|| stall.outlast())
+            .await
     })
     .await;
 }
 
 pub async fn a_permit_outlasts_a_stall_of_half_its_lease(scene: Scene) {
     check_each_way(scene, async |manager, stall| {
-        let request = manager.lock(stall.key()).permits(2);
-        request.run(stall.outlast()).await
+        let request = manager.lock(lockruntime::raw(stall.key())).permits(2);
+        request.run(|| stall.outlast()).await
     })
     .await;
 }

@@ -24,7 +24,7 @@ pub async fn one_function_runs_at_a_time(scene: Scene) {
             let [inside, balance] = &*counts;
             let mut paid = 0;
             for _ in 0..6 {
-                let body = async {
+                let body = async || {
                     assert_eq!(
                         inside.fetch_add(1, Ordering::SeqCst),
                         0,
@@ -36,7 +36,7 @@ pub async fn one_function_runs_at_a_time(scene: Scene) {
                     inside.fetch_sub(1, Ordering::SeqCst);
                     paid += 1;
                 };
-                let request = manager.lock(&key).wait(timing::TIMEOUT);
+                let request = manager.lock(lockruntime::raw(&key)).wait(timing::TIMEOUT);
                 if caller < 8 {
                     request.run(body).await.unwrap();
                 } else {
@@ -58,7 +58,7 @@ pub async fn tokens_grow_with_each_holder(scene: Scene) {
     let mut last = 0;
     for round in 0..20 {
         let guard = managers[round % 2]
-            .lock(&scene.key)
+            .lock(lockruntime::raw(&scene.key))
             .acquire()
             .await
             .unwrap();
@@ -73,9 +73,17 @@ pub async fn tokens_grow_with_each_holder(scene: Scene) {
 /// A call in reject mode is refused at once without running, and succeeds when the lock is free.
 pub async fn reject_refuses_while_the_lock_is_held(scene: Scene) {
     let (manager, other) = (scene.manager(), scene.manager());
-    let guard = manager.lock(&scene.key).acquire().await.unwrap();
+    let guard = manager
+        .lock(lockruntime::raw(&scene.key))
+        .acquire()
+        .await
+        .unwrap();
     for manager in [&manager, &other] {
-        let error = manager.lock(&scene.key).try_acquire().await.unwrap_err();
+        let error = manager
+            .lock(lockruntime::raw(&scene.key))
+            .try_acquire()
+            .await
+            .unwrap_err();
         let LockError::Busy { remaining, .. } = &error else {
             panic!("{error}")
         };
@@ -83,12 +91,12 @@ pub async fn reject_refuses_while_the_lock_is_held(scene: Scene) {
             remaining.is_some_and(|left| left <= timing::LONG),
             "{remaining:?}"
         );
-        assert!(error.is_busy() && error.is_retryable() && !error.is_lost());
+        assert!(error.is_busy() && error.is_safe_to_retry() && !error.is_lost());
         assert_eq!(error.key(), scene.key);
     }
     guard.release().await.unwrap();
     other
-        .lock(&scene.key)
+        .lock(lockruntime::raw(&scene.key))
         .try_acquire()
         .await
         .unwrap()
@@ -101,17 +109,21 @@ pub async fn reject_refuses_while_the_lock_is_held(scene: Scene) {
 /// While somebody waits, a call in reject mode is refused, even if the lock is just being handed off.
 pub async fn reject_refuses_while_somebody_waits(scene: Scene) {
     let (manager, other) = (scene.manager(), scene.manager());
-    let guard = manager.lock(&scene.key).acquire().await.unwrap();
+    let guard = manager
+        .lock(lockruntime::raw(&scene.key))
+        .acquire()
+        .await
+        .unwrap();
     let waiter = tokio::spawn({
         let (other, key) = (other.clone(), scene.key.clone());
-        async move { other.lock(&key).acquire().await }
+        async move { other.lock(lockruntime::raw(&key)).acquire().await }
     });
     scene.until_waiting(1).await;
     guard.release().await.unwrap();
     // the lock has been handed off, even if the waiter hasn't noticed yet
     assert!(
         manager
-            .lock(&scene.key)
+            .lock(lockruntime::raw(&scene.key))
             .try_acquire()
             .await
             .unwrap_err()
@@ -133,25 +145,32 @@ pub async fn skip_runs_only_if_the_lock_is_free(scene: Scene) {
     let (manager, other) = (scene.manager(), scene.manager());
     let skips = async || {
         let skipped = manager
-            .lock(&scene.key)
-            .run_or_skip(async {})
+            .lock(lockruntime::raw(&scene.key))
+            .run_or_skip(async || {})
             .await
             .unwrap();
         assert!(skipped.is_none());
     };
-    let guard = other.lock(&scene.key).acquire_or_skip().await.unwrap();
+    let guard = other
+        .lock(lockruntime::raw(&scene.key))
+        .acquire_or_skip()
+        .await
+        .unwrap();
     let guard = guard.expect("nobody has it");
     skips().await;
     let waiter = tokio::spawn({
         let (other, key) = (other.clone(), scene.key.clone());
-        async move { other.lock(&key).acquire().await }
+        async move { other.lock(lockruntime::raw(&key)).acquire().await }
     });
     scene.until_waiting(1).await;
     skips().await;
     guard.release().await.unwrap();
     let waited = timing::soon("the waiter enters", waiter).await;
     waited.unwrap().unwrap().release().await.unwrap();
-    let ran = manager.lock(&scene.key).run_or_skip(async { 7 }).await;
+    let ran = manager
+        .lock(lockruntime::raw(&scene.key))
+        .run_or_skip(async || 7)
+        .await;
     assert_eq!(ran.unwrap(), Some(7));
     scene.end(0).await;
 }
@@ -159,9 +178,13 @@ pub async fn skip_runs_only_if_the_lock_is_free(scene: Scene) {
 /// Different keys are different locks.
 pub async fn different_keys_are_different_locks(scene: Scene) {
     let manager = scene.manager();
-    let guard = manager.lock(&scene.key).acquire().await.unwrap();
+    let guard = manager
+        .lock(lockruntime::raw(&scene.key))
+        .acquire()
+        .await
+        .unwrap();
     let another = manager
-        .lock(&format!("{}:2", scene.key))
+        .lock(lockruntime::raw(format!("{}:2", scene.key)))
         .try_acquire()
         .await
         .unwrap();

@@ -108,7 +108,11 @@ pub(super) async fn check_each_way(
         let ticket = other.ticket();
         let mut guard = None;
         if way == Way::FromItsOwnManager {
-            let own = manager.lock(&scene.key).acquire().await.unwrap();
+            let own = manager
+                .lock(lockruntime::raw(&scene.key))
+                .acquire()
+                .await
+                .unwrap();
             previous = own.fencing_token();
             guard = Some(own);
         } else if way != Way::Uncontended {
@@ -146,14 +150,20 @@ pub(super) async fn check_each_way(
 
 pub async fn a_function_outlasts_a_stall_of_half_its_lease(scene: Scene) {
     check_each_way(scene, async |manager, stall| {
-        manager.lock(stall.key()).run(stall.outlast()).await
+        manager
+            .lock(lockruntime::raw(stall.key()))
+            .run(|| stall.outlast())
+            .await
     })
     .await;
 }
 
 pub async fn a_guard_outlasts_a_stall_of_half_its_lease(scene: Scene) {
     check_each_way(scene, async |manager, stall| {
-        let guard = manager.lock(stall.key()).acquire().await?;
+        let guard = manager
+            .lock(lockruntime::raw(stall.key()))
+            .acquire()
+            .await?;
         stall.outlast().await;
         assert!(guard.is_held(), "{:?}", stall.way);
         guard.release().await
@@ -164,15 +174,18 @@ pub async fn a_guard_outlasts_a_stall_of_half_its_lease(scene: Scene) {
 pub async fn several_keys_outlast_a_stall_of_half_their_lease(scene: Scene) {
     check_each_way(scene, async |manager, stall| {
         let keys = [stall.key(), "invoice:1"];
-        manager.lock_all(keys).run(stall.outlast()).await
+        manager
+            .lock_all(keys.iter().map(lockruntime::raw))
+            .run(|| stall.outlast())
+            .await
     })
     .await;
 }
 
 pub async fn without_a_watchdog_a_function_outlasts_a_stall_of_half_its_lease(scene: Scene) {
     check_each_way(scene, async |manager, stall| {
-        let request = manager.lock(stall.key()).watchdog(false);
-        request.run(stall.outlast()).await
+        let request = manager.lock(lockruntime::raw(stall.key())).watchdog(false);
+        request.run(|| stall.outlast()).await
     })
     .await;
 }

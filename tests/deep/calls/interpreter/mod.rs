@@ -14,6 +14,7 @@ use std::time::Duration;
 use futures_util::future::BoxFuture;
 use lockruntime::testing::TestLocks;
 use lockruntime::{HeldLock, LockManager};
+use tests::lookups::Lookups;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tokio::time::{sleep, timeout};
@@ -94,8 +95,8 @@ async fn inspect_keys(locks: &LockManager) {
         }
         let name = name_key(key);
         let snapshot = locks.snapshot(name).await.unwrap();
-        let mark = locks.interrupted(name).await.unwrap();
-        let result = locks.stored_result(name).await.unwrap();
+        let mark = locks.mark_ttl(name).await.unwrap();
+        let result = locks.result_ttl(name).await.unwrap();
         // A ticket without `alive_for` is dead, so the next release skips it.
         let has_waiter = snapshot
             .waiting

@@ -23,19 +23,21 @@ pub(super) async fn run(
     if let Some(ttl) = lock.once {
         let mut request = request.once(ms(ttl)).on_interrupted(OnInterrupted::Run);
         if lock.refuses {
-            request = request.on_interrupted(OnInterrupted::Refuse);
+            request = request.on_interrupted(OnInterrupted::RefuseAfter(
+                lockruntime::EffectStart::AtStartEffect,
+            ));
         }
         let done = if lock.mode == Mode::Reject {
-            request.try_run(function).await??
+            request.try_run(|| function).await??
         } else {
-            request.run(function).await??
+            request.run(|| function).await??
         };
         assert_eq!(done.replayed, done.value != index);
         Ok(Some(done.value))
     } else if lock.mode == Mode::Skip {
-        request.run_or_skip(function).await?.transpose()
+        request.run_or_skip(|| function).await?.transpose()
     } else {
-        request.run(function).await?.map(Some)
+        request.run(|| function).await?.map(Some)
     }
 }
 
@@ -62,13 +64,13 @@ pub(super) async fn hold_guard(
 }
 
 fn build_request<'a>(locks: &'a LockManager, index: usize, lock: &Lock) -> LockRequest<'a> {
+    let build_key = |key: &_| lockruntime::raw(name_key(*key)).template(&NAMES[index]);
     let request = match &lock.keys[..] {
-        [key] => locks.lock(name_key(*key)),
-        keys => locks.lock_all(keys.iter().map(|key| -> &'a str { name_key(*key) })),
+        [key] => locks.lock(build_key(key)),
+        keys => locks.lock_all(keys.iter().map(build_key)),
     };
     let mut request = request
         .name_of(&NAMES[index])
-        .template(&NAMES[index])
         .lease(ms(lock.lease))
         .watchdog(!lock.is_unrenewed);
     if let Some(time) = lock.wait {

@@ -29,11 +29,11 @@ impl Service {
     /// The middle version adds the key, and the new one removes `"refuse"`.
     async fn pay(&self, version: Version) -> bool {
         let on_interrupted = match version {
-            Old | Middle => OnInterrupted::Refuse,
+            Old | Middle => OnInterrupted::RefuseAfter(lockruntime::EffectStart::AtStartEffect),
             New => OnInterrupted::Run,
         };
         let once = self.site.locks.manager().lock("boleto:42").once(DAY);
-        let call = once.on_interrupted(on_interrupted).run(async {
+        let call = once.on_interrupted(on_interrupted).run(async || {
             let sends_key = version != Old;
             if sends_key && self.bank_has_key.replace(true) {
                 return Ok(RECEIPT);

@@ -1,6 +1,7 @@
 //! The recipes with and without `once` on one key, whose new name sorts before the old one.
 
 use lockruntime::{LockError, distributed_lock, start_effect};
+use tests::lookups::Lookups;
 use tokio::time::sleep;
 
 use super::{Bank, Ending, SECOND, Site, Variant, refuse};
@@ -46,7 +47,7 @@ async fn pay_beside(update: impl Future<Output = Result<(), LockError>>) -> (u64
         locks.scope(update).await.unwrap();
     };
     let (paid, (), ()) = tokio::join!(locks.scope(charge_once(&site.bank, 42)), update, release);
-    let is_marked = locks.interrupted("boleto:42").await.unwrap().is_some();
+    let is_marked = locks.mark_ttl("boleto:42").await.unwrap().is_some();
     assert_eq!(paid.is_err(), is_marked);
     (site.bank.charges.get(), is_marked)
 }

@@ -81,10 +81,10 @@ impl Site {
     }
 
     async fn resolve(&self, key: &str, answer: Resolution<Receipt>) -> Resolved {
-        let answer = async { Ok::<_, LockError>(answer) };
+        let answer = async || Ok::<_, LockError>(answer);
         self.locks
             .manager()
-            .resolve(key, answer)
+            .resolve(lockruntime::raw(key), answer)
             .await
             .unwrap()
             .unwrap()
@@ -212,7 +212,10 @@ async fn a_result_is_only_forgotten_under_both_keys_with_the_new_one_first() {
         let site = Site::new(Variant::Refuse, Ending::Success);
         for key in [first, second] {
             assert_eq!(site.pay(Middle).await, Some(1));
-            assert!(site.locks.manager().forget_result(key).await.unwrap());
+            assert_eq!(
+                site.locks.manager().forget_result(key).await.unwrap(),
+                lockruntime::Forgotten::Deleted
+            );
         }
         site.pay(Middle).await.unwrap();
         assert_eq!(site.bank.charges.get(), charges, "{first} first");

@@ -134,18 +134,18 @@ impl Payment {
     async fn call(self, locks: LockManager, book: Arc<Book>, ended: watch::Receiver<bool>) {
         let key = format!("{KEYS}{}", self.boleto);
         let mut request = locks
-            .lock(&key)
+            .lock(lockruntime::raw(&key))
             .lease(self.lease)
             .min_hold(self.min_hold.unwrap_or_default());
         if let Some(most) = self.max_hold {
             request = request.max_hold(most);
         }
         let on_interrupted = match self.refuses {
-            true => OnInterrupted::Refuse,
+            true => OnInterrupted::RefuseAfter(lockruntime::EffectStart::AtStartEffect),
             false => OnInterrupted::Run,
         };
         let request = request.once(ONCE).on_interrupted(on_interrupted);
-        match request.run(self.function(&locks, &key, &book)).await {
+        match request.run(|| self.function(&locks, &key, &book)).await {
             Ok(Ok(done)) if done.replayed => {
                 // The judge takes a replay after `Shutdown` for one of the next manager. The borrow holds that step back.
                 let has_ended = ended.borrow();
@@ -176,8 +176,16 @@ impl Payment {
         let work = timing::pass(self.length);
         if self.nests {
             let ledger = format!("{KEYS}ledger:{}", self.boleto % 2);
-            let inner = locks.lock(&ledger).lease(self.lease).run(work);
-            match locks.lock(key).run(inner).await.flatten() {
+            let inner = locks
+                .lock(lockruntime::raw(&ledger))
+                .lease(self.lease)
+                .run(|| work);
+            match locks
+                .lock(lockruntime::raw(key))
+                .run(|| inner)
+                .await
+                .flatten()
+            {
                 Ok(()) => {}
                 // an inner function was interrupted, so this error must leave a mark
                 Err(

@@ -51,7 +51,7 @@ pub(crate) fn run(ending: &str, runtime: Runtime, is_direct: bool) -> Outcome {
         })
         .build()?;
     while is_direct && !was_direct.load(SeqCst) {
-        runtime.block_on(locks.lock("warm-up").run(timing::pass(timing::tick())))?;
+        runtime.block_on(locks.lock("warm-up").run(|| timing::pass(timing::tick())))?;
     }
     match ending {
         "blocking_panic" => locks.lock("job").blocking_run(|| {
@@ -102,7 +102,7 @@ async fn run_async(ending: &str, locks: LockManager) -> Outcome {
         }
         "background" => {
             let request = locks.lock("job").release_in_background();
-            request.run(async { await_test() }).await?;
+            request.run(async || await_test()).await?;
         }
         "leaked" => {
             let locks = Box::leak(Box::new(locks));
@@ -125,7 +125,7 @@ async fn run_async(ending: &str, locks: LockManager) -> Outcome {
         "spawned" => {
             for _ in 0..3 {
                 let locks = locks.clone();
-                tokio::spawn(async move { locks.lock("job").run(pending::<()>()).await });
+                tokio::spawn(async move { locks.lock("job").run(pending::<()>).await });
             }
             let has_queue = async || locks.snapshot("job").await.unwrap().waiting.len() == 2;
             timing::until_async("one task holds, and two wait", has_queue).await;

@@ -168,7 +168,7 @@ pub(crate) fn run(hazard: &str, runtime: &Runtime) -> Outcome {
         }
         "lost_in_callback" => runtime.block_on(async {
             while !was_direct.load(SeqCst) {
-                let warm_up = other.lock("warm-up").run(timing::pass(timing::tick()));
+                let warm_up = other.lock("warm-up").run(|| timing::pass(timing::tick()));
                 warm_up.await.unwrap();
             }
             let leader = other.lock("leader").acquire().await.unwrap();

@@ -95,7 +95,7 @@ pub(crate) fn run(name: &str, runtime: &Runtime) -> Outcome {
     };
     // These two have spans that are still open at the exit.
     let caller = locks.clone();
-    let mut call = Box::pin(async move { caller.lock("job").run(function).await });
+    let mut call = Box::pin(async move { caller.lock("job").run(|| function).await });
     let in_span = || Box::pin(locks.run_to_end(pending::<()>()));
     let mut in_span = tracing::info_span!("request").in_scope(in_span);
     if waits {

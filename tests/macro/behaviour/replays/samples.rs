@@ -159,7 +159,7 @@ async fn charge_with_builder(cents: &str) -> Result<u8, LockError> {
         .fingerprint(cents);
     let done = once
         .on_interrupted(OnInterrupted::Run)
-        .run(async { call_bank() });
+        .run(async || call_bank());
     Ok(done.await??.value)
 }
 

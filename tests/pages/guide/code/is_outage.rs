@@ -6,12 +6,12 @@ type Failure = Box<dyn std::error::Error + Send + Sync>;
 
 // Begin background.md
 pub(crate) fn is_outage(error: &Failure) -> bool {
-    use LockError::{Backend, HoldCapReached, NotConfigured, Permission, Unsupported};
+    use LockError::{Backend, Lost, NotConfigured, ShuttingDown, Unsupported};
     match error.downcast_ref() {
-        None | Some(HoldCapReached { .. }) => false,
-        Some(NotConfigured { .. } | Unsupported { .. } | LockError::ShuttingDown { .. }) => true,
-        Some(error @ (Backend { .. } | Permission { .. })) if !error.is_rolled_back() => true,
-        Some(error) => error.is_retryable(),
+        None => false,
+        Some(Lost { .. } | NotConfigured { .. } | ShuttingDown { .. } | Unsupported { .. }) => true,
+        Some(error @ Backend { .. }) if !error.is_rolled_back() => true,
+        Some(error) => error.is_busy() || error.is_safe_to_retry(),
     }
 }
 // End background.md

@@ -62,7 +62,7 @@ pub(crate) async fn record_shutdown(locks: LockManager) {
     locks.shutdown_requested().await;
     record("signal");
     while !matches!(
-        locks.lock("probe").run(async {}).await,
+        locks.lock("probe").run(async || {}).await,
         Err(LockError::ShuttingDown { .. })
     ) {
         timing::pass(timing::tick()).await;

@@ -92,7 +92,7 @@ async fn handle(locks: LockManager, body: String) -> Result<&'static str, LockEr
             record("booked");
             wait_while_set("pause").await;
             tx.commit().await.unwrap();
-            locks.lock("receipt").run(async {}).await?;
+            locks.lock("receipt").run(async || {}).await?;
         }
         _ => panic!("unknown request: {body}"),
     }

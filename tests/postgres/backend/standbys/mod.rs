@@ -13,6 +13,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use lockruntime::{LockError, LockManager, OnInterrupted, start_effect};
 use tests::fault::{Close, Flow, Proxy, Trap};
+use tests::lookups::Lookups;
 use tests::postgres::{DATABASE, PostgresServer, ROLE, url};
 use tests::{logs, timing};
 
@@ -79,11 +80,18 @@ impl Bank {
     }
 
     async fn pay(&self, locks: &LockManager, key: &str, wait: Duration) -> Result<(), LockError> {
-        let once = locks.lock(key).wait(wait).once(Duration::MAX);
-        let call = once.on_interrupted(OnInterrupted::Refuse).run(async {
-            start_effect();
-            Ok::<_, ()>(self.0.fetch_add(1, SeqCst))
-        });
+        let once = locks
+            .lock(lockruntime::raw(key))
+            .wait(wait)
+            .once(Duration::MAX);
+        let call = once
+            .on_interrupted(OnInterrupted::RefuseAfter(
+                lockruntime::EffectStart::AtStartEffect,
+            ))
+            .run(async || {
+                start_effect();
+                Ok::<_, ()>(self.0.fetch_add(1, SeqCst))
+            });
         call.await.map(drop)
     }
 
@@ -100,9 +108,9 @@ impl Bank {
     async fn assert_paused(&self, locks: &LockManager) -> String {
         let before = self.charges();
         let error = self.pay(locks, "paused", BRIEFLY).await.unwrap_err();
-        assert_matches!(error, LockError::NotReplicated { .. });
+        assert_matches!(&error, LockError::Backend { source, .. } if source.kind() == lockruntime::BackendErrorKind::NotReplicated);
         assert_eq!(self.charges(), before);
-        assert_eq!(locks.interrupted("paused").await.unwrap(), None);
+        assert_eq!(locks.mark_ttl("paused").await.unwrap(), None);
         format!("{error:#}")
     }
 }
@@ -179,12 +187,12 @@ async fn a_pause_only_affects_new_payments_and_is_logged_once_also_behind_a_pool
         .once(LONG)
         .on_interrupted(OnInterrupted::Run);
     repeats
-        .run(async { Ok::<_, ()>(()) })
+        .run(async || Ok::<_, ()>(()))
         .await
         .unwrap()
         .unwrap();
     for exempt in [
-        builder(&url).check_durability(false),
+        builder(&url).durability(lockruntime::Durability::Off),
         builder(&url).never_promoted(["other", "ha_slot"]),
         builder(&url).never_promoted(["*"]),
     ] {
@@ -264,7 +272,10 @@ async fn a_standby_without_a_slot_fails_payments_until_the_role_can_see_it() {
     let bank = Bank::default();
     let error = timing::soon("it fails", bank.pay(&locks, "hidden", LONG * 10)).await;
     let error = error.unwrap_err();
-    assert!(!error.is_retryable() && bank.charges() == 0, "{error:#}");
+    assert!(
+        !error.is_safe_to_retry() && bank.charges() == 0,
+        "{error:#}"
+    );
     for fix in [
         "give it a slot",
         "pg_read_all_stats",
@@ -357,15 +368,17 @@ async fn a_call_that_waits_during_a_failover_takes_a_new_mark_on_the_new_primary
     let port = site.standby.port();
     let payment = tokio::spawn(async move {
         let once = locks.lock("boleto:42").once(Duration::MAX);
-        let count_marks = async {
+        let count_marks = async || {
             let mut sql = tests::postgres::Sql::connect(port, "postgres", DATABASE).unwrap();
             let own = "SELECT count(*) FROM lockruntime.marks WHERE id = (
                            SELECT id FROM lockruntime.locks WHERE convert_from(key, 'UTF8') LIKE '%boleto:42')";
             Ok::<u32, ()>(sql.value(own))
         };
-        once.on_interrupted(OnInterrupted::Refuse)
-            .run(count_marks)
-            .await
+        once.on_interrupted(OnInterrupted::RefuseAfter(
+            lockruntime::EffectStart::AtStartEffect,
+        ))
+        .run(count_marks)
+        .await
     });
     site.await_marks(1).await;
     site.fail_over();

@@ -4,6 +4,7 @@ use std::assert_matches;
 
 use futures_util::FutureExt;
 use lockruntime::{LockError, LockManager};
+use tests::lookups::Lookups;
 use tests::postgres::DATABASE;
 use tests::timing;
 
@@ -68,10 +69,7 @@ async fn a_payment_whose_mark_is_safe_after_the_drain_is_refused_on_either_manag
         let outcome = run_past_the_drain(&site, &locks, handler).await;
         assert_matches!(outcome, Err(LockError::ShuttingDown { .. }));
         assert_eq!(bank.charges(), 0);
-        assert_eq!(
-            manager(&site.url()).interrupted("order").await.unwrap(),
-            None
-        );
+        assert_eq!(manager(&site.url()).mark_ttl("order").await.unwrap(), None);
     }
 }
 
@@ -87,7 +85,7 @@ async fn a_handler_that_has_started_still_pays_after_the_drain() {
             let mut payment = Box::pin(payer.pay(&own, key, LONG));
             // Such a payment doesn't know yet that its handler will start.
             assert!(!is_joined || (&mut payment).now_or_never().is_none());
-            own.lock("stock").run(async {}).await?;
+            own.lock("stock").run(async || {}).await?;
             payment.await
         };
         run_past_the_drain(&site, &locks, handler).await.unwrap();

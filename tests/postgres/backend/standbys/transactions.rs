@@ -8,15 +8,18 @@ use lockruntime::{LockError, LockManager, OnInterrupted, ResultLookup, start_eff
 use sqlx::PgPool;
 use tests::RedisServer;
 use tests::lockctl::lockctl;
+use tests::lookups::Lookups;
 use tests::postgres::{DATABASE, driver_url};
 use tests_postgres::pool;
 
 use super::{Bank, SERVER, Site, database, manager};
 
 async fn pay(bank: &Bank, locks: &LockManager, db: &PgPool, key: &str) -> Result<u32, LockError> {
-    let once = locks.lock(key).once(Duration::MAX);
+    let once = locks.lock(lockruntime::raw(key)).once(Duration::MAX);
     let call = once
-        .on_interrupted(OnInterrupted::Refuse)
+        .on_interrupted(OnInterrupted::RefuseAfter(
+            lockruntime::EffectStart::AtStartEffect,
+        ))
         .transaction(db, async |_| {
             let effect = start_effect();
             if key == "declined" {
@@ -45,10 +48,14 @@ async fn a_commit_that_a_failover_loses_is_not_paid_again() {
         .unwrap();
     let other_receipt = pay(&bank, &without_redis, &db, "crashed").await.unwrap();
     let once = locks.lock("crashed").once(Duration::MAX);
-    let crash = once.on_interrupted(OnInterrupted::Refuse).run(async {
-        start_effect();
-        Err::<u32, _>(())
-    });
+    let crash = once
+        .on_interrupted(OnInterrupted::RefuseAfter(
+            lockruntime::EffectStart::AtStartEffect,
+        ))
+        .run(async || {
+            start_effect();
+            Err::<u32, _>(())
+        });
     crash.await.unwrap().unwrap_err();
     assert_eq!(
         pay(&bank, &locks, &db, "crashed").await.unwrap(),
@@ -72,15 +79,15 @@ async fn a_decline_and_a_manager_without_the_check_leave_no_copy() {
     let db = pool(&driver_url(&SERVER.address(), "uncopied"), 1);
     let bank = Bank::default();
     let unchecked = super::builder(&url)
-        .check_durability(false)
+        .durability(lockruntime::Durability::Off)
         .build()
         .unwrap();
     let locks = manager(&url);
     for (first, key) in [(&locks, "declined"), (&unchecked, "unchecked")] {
         let receipt = pay(&bank, first, &db, key).await.unwrap();
         assert_eq!(pay(&bank, &locks, &db, key).await.unwrap(), receipt);
-        assert_eq!(locks.stored_result(key).await.unwrap(), None);
-        assert!(locks.stored_result_in(&db, key).await.unwrap().is_some());
+        assert_eq!(locks.result_ttl(key).await.unwrap(), None);
+        assert!(locks.result_ttl_in(&db, key).await.unwrap().is_some());
     }
 }
 
@@ -92,7 +99,7 @@ async fn another_process_erases_and_forgets_the_copy_unless_the_key_is_held() {
     let bank = Bank::default();
     let locks = manager(&url);
     let other = super::builder(&url)
-        .check_durability(false)
+        .durability(lockruntime::Durability::Off)
         .build()
         .unwrap();
     pay(&bank, &locks, &db, "paid").await.unwrap();
@@ -110,10 +117,16 @@ async fn another_process_erases_and_forgets_the_copy_unless_the_key_is_held() {
     let refused = lockctl(&url, &["forget", "paid", "--database", &database_url]);
     assert_ne!(refused.code, 0, "{refused:?}");
     guard.release().await.unwrap();
-    locks.forget_result("paid").await.unwrap();
+    assert_eq!(
+        locks.forget_result("paid").await.unwrap(),
+        lockruntime::Forgotten::Deleted
+    );
     assert_eq!(pay(&bank, &locks, &db, "paid").await.unwrap(), 99);
 
     pay(&bank, &locks, &db, "second").await.unwrap();
-    assert!(other.forget_result_in(&db, "second").await.unwrap());
+    assert_eq!(
+        other.forget_result_in(&db, "second").await.unwrap(),
+        lockruntime::Forgotten::Deleted
+    );
     assert_eq!(pay(&bank, &locks, &db, "second").await.unwrap(), 3);
 }

@@ -15,7 +15,7 @@ use super::{
 
 /// Waits until the manager grants locks again, with plain ones.
 pub(super) async fn await_connection(locks: &LockManager) {
-    let locks_again = || async { locks.lock("plain").run(async {}).await.is_ok() };
+    let locks_again = || async { locks.lock("plain").run(async || {}).await.is_ok() };
     timing::until_async("the manager has reconnected", locks_again).await;
 }
 
@@ -68,7 +68,7 @@ async fn a_pass_does_not_cover_a_new_server_that_has_not_answered() {
     proxy.replace_in_replies("loading:0", "loading:1");
     proxy.lead_to(&second.address());
     proxy.cut(Close::Reset);
-    assert!(assert_not_started(&locks, 2).await.is_retryable());
+    assert!(assert_not_started(&locks, 2).await.is_safe_to_retry());
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -210,7 +210,7 @@ async fn an_info_that_is_always_slow_still_gives_a_pass() {
     let pays = || async {
         let outcome = locks.scope(pay(1)).await;
         outcome
-            .inspect_err(|error| assert!(error.is_retryable(), "{error:#}"))
+            .inspect_err(|error| assert!(error.is_safe_to_retry(), "{error:#}"))
             .is_ok()
     };
     timing::until_async("the late reply counts", pays).await;
@@ -223,7 +223,7 @@ async fn a_server_that_loads_changes_no_verdict() {
     // The line break leaves `async_loading` alone.
     proxy.replace_in_replies("\nloading:0", "\nloading:1");
     let locks = manager(&server.url_at(&proxy.address()));
-    assert!(assert_not_started(&locks, 1).await.is_retryable());
+    assert!(assert_not_started(&locks, 1).await.is_safe_to_retry());
     proxy.heal();
     assert_refused(&locks, 1).await;
 }

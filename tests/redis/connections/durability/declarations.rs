@@ -61,13 +61,17 @@ fn run_lockctl(url: &str, words: &[&str]) -> String {
 }
 
 async fn run_plain(locks: &LockManager, on_mark: OnMark) -> Result<(), LockError> {
-    locks.lock("durable:1").on_mark(on_mark).run(async {}).await
+    locks
+        .lock("durable:1")
+        .on_mark(on_mark)
+        .run(async || {})
+        .await
 }
 
 async fn assert_plain_stopped(locks: &LockManager) {
     let error = run_plain(locks, OnMark::Refuse).await.unwrap_err();
     assert!(format!("{error:#}").contains(UNDECLARED), "{error:#}");
-    assert!(!error.is_retryable(), "{error:#}");
+    assert!(!error.is_safe_to_retry(), "{error:#}");
 }
 
 /// A process behind a name that can lead to any server.
@@ -108,7 +112,7 @@ async fn no_call_declares_a_new_server_and_init_needs_only_the_documented_permis
     assert!(run_lockctl(&url, &["init"]).starts_with(&format!("declared: {place}")));
     locks.scope(pay(1)).await.unwrap();
     run_plain(&locks, OnMark::Refuse).await.unwrap();
-    assert!(run_lockctl(&url, &["resume"]).starts_with(&format!("already declared: {place}")));
+    assert!(run_lockctl(&url, &["init"]).starts_with(&format!("already declared: {place}")));
     assert!(run_lockctl(&url, &["retire"]).starts_with(&format!("retired: {place}")));
     assert!(run_lockctl(&url, &["retire"]).starts_with("not declared"));
 }
@@ -128,7 +132,6 @@ async fn an_empty_restart_stops_old_and_new_processes_until_an_operator_declares
     assert_stopped(&locks, 1).await;
     assert_plain_stopped(&manager(&url)).await;
     let ran = lockctl(&url, &["init", "--json"]).json();
-    assert_eq!(ran["wasStopped"], true);
     assert_eq!(ran["server"], server.address());
     locks.scope(pay(3)).await.unwrap();
     assert!(locks.health().await.unwrap().is_sound());
@@ -222,7 +225,9 @@ async fn a_plain_call_with_on_mark_needs_the_declaration_but_no_durability() {
 #[tokio::test(flavor = "multi_thread")]
 async fn without_the_check_of_durability_no_call_needs_a_declaration() {
     let server = start_undeclared();
-    let locks = server.manager_builder().check_durability(false);
+    let locks = server
+        .manager_builder()
+        .durability(lockruntime::Durability::Off);
     let locks = locks.build().unwrap();
     locks.scope(pay(2)).await.unwrap();
     run_plain(&locks, OnMark::Refuse).await.unwrap();
@@ -256,7 +261,7 @@ async fn the_log_and_health_only_report_it_in_a_process_that_has_needed_the_decl
     let server = start_undeclared();
     let locks = manager(&server.url());
     let list_warnings = || logs::warnings_about(&[&server.address()]);
-    locks.lock("plain").run(async {}).await.unwrap();
+    locks.lock("plain").run(async || {}).await.unwrap();
     locks.scope(repeat(1)).await.unwrap();
     assert!(locks.health().await.unwrap().is_sound());
     assert_eq!(list_warnings(), [""; 0]);
@@ -328,7 +333,7 @@ async fn all_but_new_payments_that_refuse_go_on_and_the_results_can_be_brought_b
     restart_empty(&mut server);
     assert_stopped(&locks, 1).await;
 
-    locks.lock("plain").run(async {}).await.unwrap();
+    locks.lock("plain").run(async || {}).await.unwrap();
     locks.scope(repeat(1)).await.unwrap();
     // This manager doesn't check the server.
     server.manager().scope(pay(1)).await.unwrap();

@@ -15,8 +15,11 @@ use super::{
 const SKIPS_IN_SNAPSHOTS: &str = "no-appendfsync-on-rewrite yes";
 
 fn stating_manager(url: &str) -> LockManager {
-    let builder = calls::patient(manager_builder(url)).check_durability(true);
-    builder.assume_appendfsync_always().build().unwrap()
+    let builder = calls::patient(manager_builder(url));
+    builder
+        .durability(lockruntime::Durability::AppendfsyncAlways)
+        .build()
+        .unwrap()
 }
 
 /// Runs the program, because the tests of a suite share their environment.
@@ -39,7 +42,12 @@ async fn pay_across_a_power_failure(setting: &str, is_checked: bool) -> u32 {
     let urls = [server.url_at(&proxy.address()), server.url()];
     let [first, second] = urls.map(|url| {
         let builder = calls::patient(manager_builder(&url));
-        move || builder.check_durability(is_checked).build().unwrap()
+        let level = if is_checked {
+            lockruntime::Durability::Checked
+        } else {
+            lockruntime::Durability::Off
+        };
+        move || builder.durability(level).build().unwrap()
     });
     let payments = async {
         let first = first();
@@ -133,7 +141,10 @@ async fn a_statement_keeps_the_other_checks_on_and_also_applies_to_a_client() {
     let builder = calls::patient(LockManager::builder().client(&client));
     let builder = builder.app(tests::wire::APP);
     let builder = builder.environment(tests::wire::ENVIRONMENT);
-    let locks = builder.assume_appendfsync_always().build().unwrap();
+    let locks = builder
+        .durability(lockruntime::Durability::AppendfsyncAlways)
+        .build()
+        .unwrap();
     locks.scope(pay(1)).await.unwrap();
 }
 

@@ -21,8 +21,10 @@ fn marks() -> String {
 /// Returns whether the server had the call's mark when its function started.
 async fn finds_its_mark(locks: &LockManager, raw: &Raw) -> Result<bool, LockError> {
     let once = locks.lock(KEY).once(Duration::from_hours(1));
-    let call = once.on_interrupted(OnInterrupted::Refuse);
-    let done = call.run(async { Ok::<_, ()>(raw.has(&marks())) }).await?;
+    let call = once.on_interrupted(OnInterrupted::RefuseAfter(
+        lockruntime::EffectStart::AtStartEffect,
+    ));
+    let done = call.run(async || Ok::<_, ()>(raw.has(&marks()))).await?;
     Ok(done.unwrap().value)
 }
 
@@ -32,7 +34,7 @@ async fn a_payment_without_replicas_takes_two_requests() {
     let proxy = Proxy::before(&server.address());
     let builder = calls::patient(manager_builder(&server.url_at(&proxy.address())));
     let locks = builder
-        .check_durability(true)
+        .durability(lockruntime::Durability::Checked)
         .direct(false)
         .build()
         .unwrap();
@@ -57,7 +59,7 @@ async fn a_call_that_is_older_than_its_connection_looks_for_its_mark() {
     let proxy = Proxy::before(&server.address());
     let builder = calls::patient(manager_builder(&server.url_at(&proxy.address())));
     let locks = builder
-        .check_durability(true)
+        .durability(lockruntime::Durability::Checked)
         .direct(false)
         .build()
         .unwrap();

@@ -14,19 +14,23 @@ use futures_util::future::join_all;
 use lockruntime::backend::memory::MemoryBackend;
 use lockruntime::backend::{
     AcquireReply, AcquireRequest, Backend, BackendError, BoxFuture, Capabilities, DurabilityProof,
-    HeartbeatReply, HeartbeatRequest, Notifier, ReleaseRequest, Released, RenewRequest, Renewed,
-    Replies, Snapshot, WithdrawRequest, Withdrawn,
+    Entry, HeartbeatReply, HeartbeatRequest, Notifier, ReleaseRequest, Released, RenewRequest,
+    Renewed, Replaced, Replacement, Replies, Snapshot, WithdrawRequest, Withdrawn,
 };
 use lockruntime::testing::TestLocks;
 use lockruntime::{LockError, LockManager, distributed_lock};
 use tests::fault::{Close, Proxy};
 use tests::lockctl::lockctl;
+use tests::lookups::Lookups;
 use tests::server::{Raw, Settings, manager_builder};
 use tests::{RedisServer, calls, logs, timing};
 
 fn manager(url: &str) -> LockManager {
     let builder = calls::patient(manager_builder(url));
-    builder.check_durability(true).build().unwrap()
+    builder
+        .durability(lockruntime::Durability::Checked)
+        .build()
+        .unwrap()
 }
 
 #[distributed_lock(
@@ -73,7 +77,7 @@ async fn assert_not_started(locks: &LockManager, id: u64) -> LockError {
     let (outcome, charges) = locks.scope(CHARGES.scope(AtomicU32::new(0), call)).await;
     assert_eq!(charges, 0);
     let key = format!("durable:{id}");
-    let has_no_mark = || async { locks.interrupted(&key).await.is_ok_and(|it| it.is_none()) };
+    let has_no_mark = || async { locks.mark_ttl(&key).await.is_ok_and(|it| it.is_none()) };
     timing::until_async("the call has left no mark", has_no_mark).await;
     outcome.unwrap_err()
 }
@@ -81,7 +85,7 @@ async fn assert_not_started(locks: &LockManager, id: u64) -> LockError {
 /// Asserts that the call is refused for good. Returns the advice.
 async fn assert_refused(locks: &LockManager, id: u64) -> String {
     let error = assert_not_started(locks, id).await;
-    assert!(!error.is_retryable(), "{error:#}");
+    assert!(!error.is_safe_to_retry(), "{error:#}");
     std::error::Error::source(&error).unwrap().to_string()
 }
 
@@ -117,7 +121,7 @@ async fn without_an_append_only_file_a_call_that_refuses_fails_until_the_server_
     let ways = [
         "CONFIG SET appendonly yes",
         "PostgreSQL",
-        "check_durability(false)",
+        "Durability::Provider",
     ];
     assert!(ways.iter().all(|way| advice.contains(way)), "{advice}");
     locks.scope(pay_and_log(1)).await.unwrap_err();
@@ -149,7 +153,7 @@ async fn a_file_counts_only_when_its_first_rewrite_has_ended() {
     let error = assert_not_started(&locks, 1).await;
     let text = doctor(&server.url());
     raw.run::<()>(&["CONFIG", "SET", "appendonly", "no"]);
-    assert!(error.is_retryable() && format!("{error:#}").contains("wait until"));
+    assert!(error.is_safe_to_retry() && format!("{error:#}").contains("wait until"));
     assert!(
         text.contains("wait until") && text.contains(DOCTORS_REFUSAL),
         "{text}"
@@ -184,7 +188,7 @@ async fn a_check_that_hangs_does_not_outlast_the_calls_wait() {
     });
     let start = tokio::time::Instant::now();
     let outcome = process.unwrap().manager().scope(pay(1)).await;
-    assert!(outcome.unwrap_err().is_retryable());
+    assert!(outcome.unwrap_err().is_safe_to_retry());
     assert_eq!(start.elapsed().as_millis() / 100, wait.as_millis() / 100);
 }
 
@@ -196,7 +200,7 @@ async fn a_slow_network_gives_the_check_more_time() {
             TestLocks::with(|builder| builder.backend(backend).app("shop").environment("test"));
         let start = tokio::time::Instant::now();
         let outcome = process.unwrap().manager().scope(pay(1)).await;
-        assert!(outcome.unwrap_err().is_retryable());
+        assert!(outcome.unwrap_err().is_safe_to_retry());
         assert_eq!(start.elapsed().as_millis() / 100, tenths);
     }
 }
@@ -212,7 +216,7 @@ async fn time_in_the_queue_gives_the_check_no_more_time() {
     assert!(
         outcomes
             .into_iter()
-            .all(|it| it.unwrap_err().is_retryable())
+            .all(|it| it.unwrap_err().is_safe_to_retry())
     );
     assert_eq!(start.elapsed().as_secs(), 5 * 2);
 }
@@ -265,6 +269,18 @@ impl Backend for Unanswering {
         self.0.withdraw(request)
     }
 
+    fn read_result(&self, record: &str) -> BoxFuture<Result<Option<Entry>, BackendError>> {
+        self.0.read_result(record)
+    }
+
+    fn replace_result(
+        &self,
+        record: &str,
+        replacement: Replacement,
+    ) -> BoxFuture<Result<Replaced, BackendError>> {
+        self.0.replace_result(record, replacement)
+    }
+
     fn snapshot(&self, record: &str) -> BoxFuture<Result<Snapshot, BackendError>> {
         self.0.snapshot(record)
     }
@@ -273,13 +289,15 @@ impl Backend for Unanswering {
 #[tokio::test(flavor = "multi_thread")]
 async fn plain_locks_replays_and_calls_that_run_again_need_no_durability() {
     let server = RedisServer::start();
-    let unchecked = server.manager_builder().check_durability(false);
+    let unchecked = server
+        .manager_builder()
+        .durability(lockruntime::Durability::Off);
     unchecked.build().unwrap().scope(pay(1)).await.unwrap();
     let locks = manager(&server.url());
     assert_refused(&locks, 2).await;
     assert_eq!(locks.scope(pay(1)).await.unwrap(), 1);
     locks.scope(repeat(1)).await.unwrap();
-    locks.lock("plain").run(async {}).await.unwrap();
+    locks.lock("plain").run(async || {}).await.unwrap();
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -299,7 +317,7 @@ async fn a_server_that_does_not_tell_is_refused_with_the_ways_out() {
     ];
     for url in urls {
         let advice = assert_refused(&manager(&url), 1).await;
-        let ways = ["+info", "check_durability(false)"];
+        let ways = ["+info", "Durability::Provider"];
         assert!(ways.iter().all(|way| advice.contains(way)), "{advice}");
         let text = doctor(&url);
         assert!(text.contains(DOCTORS_REFUSAL), "{url}: {text}");
@@ -327,7 +345,7 @@ async fn only_the_first_calls_that_refuse_cost_an_info_and_they_share_it() {
         commands.filter(|command| command.words == ["info"]).count()
     };
     let locks = manager(&server.url());
-    locks.lock("plain").run(async {}).await.unwrap();
+    locks.lock("plain").run(async || {}).await.unwrap();
     locks.scope(repeat(1)).await.unwrap();
     // Every manager reads the server's version when it connects.
     assert_eq!(count_infos(), 1);

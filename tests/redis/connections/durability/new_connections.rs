@@ -24,7 +24,7 @@ async fn await_cause(locks: &LockManager, cause: &str) {
     let names_cause = || async {
         let error = assert_not_started(locks, 1).await;
         let text = format!("{error:#}");
-        assert!(error.is_retryable(), "{text}");
+        assert!(error.is_safe_to_retry(), "{text}");
         text.contains("needs a second connection") && text.contains(cause)
     };
     timing::until_async("the error names the cause", names_cause).await;

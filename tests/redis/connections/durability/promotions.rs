@@ -80,7 +80,7 @@ async fn a_replica_that_is_promoted_during_its_rewrite_is_refused_until_that_has
     server.resync_and_promote().await;
     let url = server.redis.url();
     let locks = manager(&url);
-    assert!(assert_not_started(&locks, 1).await.is_retryable());
+    assert!(assert_not_started(&locks, 1).await.is_safe_to_retry());
     assert!(doctor(&url).contains(DOCTORS_REFUSAL));
 
     server.finish_rewrite().await;
@@ -96,7 +96,7 @@ async fn a_pass_ends_with_a_resync_although_the_run_id_stays() {
     locks.scope(pay(1)).await.unwrap();
     server.resync_and_promote().await;
     server.reconnect(&locks).await;
-    assert!(assert_not_started(&locks, 2).await.is_retryable());
+    assert!(assert_not_started(&locks, 2).await.is_safe_to_retry());
 }
 
 #[tokio::test(flavor = "multi_thread")]

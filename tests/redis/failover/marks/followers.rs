@@ -38,8 +38,10 @@ async fn the_farthest_replica_in_sync_has_each_mark_before_its_function_starts()
         let call = locks
             .lock(key)
             .once(DAY)
-            .on_interrupted(OnInterrupted::Refuse);
-        let done = call.run(async { Ok::<_, ()>(raw.has(&marks(key))) }).await;
+            .on_interrupted(OnInterrupted::RefuseAfter(
+                lockruntime::EffectStart::AtStartEffect,
+            ));
+        let done = call.run(async || Ok::<_, ()>(raw.has(&marks(key)))).await;
         assert!(done.unwrap().unwrap().value, "{key}");
     }
 }

@@ -21,7 +21,7 @@ const DAY: Duration = Duration::from_hours(24);
 const BRIEFLY: Duration = Duration::from_millis(1_500);
 
 fn checked(url: &str) -> LockManagerBuilder {
-    calls::patient(manager_builder(url)).check_durability(true)
+    calls::patient(manager_builder(url)).durability(lockruntime::Durability::Checked)
 }
 
 fn marks(key: &str) -> String {
@@ -46,11 +46,15 @@ impl Bank {
         key: &str,
         wait: Duration,
     ) -> Result<(), LockError> {
-        let once = locks.lock(key).wait(wait).once(DAY);
-        let call = once.on_interrupted(OnInterrupted::Refuse).run(async {
-            start_effect();
-            Ok::<_, ()>(self.0.fetch_add(1, SeqCst))
-        });
+        let once = locks.lock(lockruntime::raw(key)).wait(wait).once(DAY);
+        let call = once
+            .on_interrupted(OnInterrupted::RefuseAfter(
+                lockruntime::EffectStart::AtStartEffect,
+            ))
+            .run(async || {
+                start_effect();
+                Ok::<_, ()>(self.0.fetch_add(1, SeqCst))
+            });
         call.await.map(drop)
     }
 
@@ -59,8 +63,8 @@ impl Bank {
     async fn assert_unconfirmed(&self, locks: &LockManager, master: &Raw, key: &str) -> String {
         let before = self.charges();
         let error = self.pay_within(locks, key, BRIEFLY).await.unwrap_err();
-        assert_matches!(error, LockError::NotReplicated { .. });
-        assert!(error.is_retryable() && format!("{error:#}").contains("replica"));
+        assert_matches!(&error, LockError::Backend { source, .. } if source.kind() == lockruntime::BackendErrorKind::NotReplicated);
+        assert!(error.is_safe_to_retry() && format!("{error:#}").contains("replica"));
         assert_eq!(self.charges(), before);
         timing::until("nothing is left", timing::timeout(), || {
             !master.has(&marks(key)) && !master.has(&wire::record(key))
@@ -91,9 +95,11 @@ async fn a_lagging_replica_has_each_mark_before_its_function_starts_and_calls_sh
     let waits_before = master.raw().calls("wait");
     let payments = (0..CALLS).map(async |number| {
         let key = format!("lagging:{number}");
-        let once = locks.lock(&key).once(DAY);
-        let call = once.on_interrupted(OnInterrupted::Refuse);
-        let done = call.run(async { Ok::<_, ()>(raw.has(&marks(&key))) }).await;
+        let once = locks.lock(lockruntime::raw(&key)).once(DAY);
+        let call = once.on_interrupted(OnInterrupted::RefuseAfter(
+            lockruntime::EffectStart::AtStartEffect,
+        ));
+        let done = call.run(async || Ok::<_, ()>(raw.has(&marks(&key)))).await;
         done.unwrap().unwrap().value
     });
     assert!(join_all(payments).await.iter().all(|has_mark| *has_mark));
@@ -114,7 +120,7 @@ async fn no_way_to_a_grant_starts_without_a_replica_or_leaves_a_mark() {
     replica.pause();
     bank.assert_unconfirmed(&locks, &raw, "new").await;
     for (key, holder) in [("handoff-here", &locks), ("handoff", &other)] {
-        let guard = holder.lock(key).acquire().await.unwrap();
+        let guard = holder.lock(lockruntime::raw(key)).acquire().await.unwrap();
         let hand_off = async {
             timing::until("it waits", timing::timeout(), || raw.has(&wire::queue(key))).await;
             guard.release().await.unwrap();
@@ -151,8 +157,8 @@ async fn only_a_new_payment_that_refuses_waits_for_a_replica() {
     guard.extend(timing::long_lease()).await.unwrap();
     let once = locks.lock("repeatable").once(DAY);
     let call = once.on_interrupted(OnInterrupted::Run);
-    call.run(async { Ok::<_, ()>(1) }).await.unwrap().unwrap();
-    let unchecked = checked(&master.url()).check_durability(false);
+    call.run(async || Ok::<_, ()>(1)).await.unwrap().unwrap();
+    let unchecked = checked(&master.url()).durability(lockruntime::Durability::Off);
     bank.pay(&unchecked.build().unwrap(), "new").await.unwrap();
     assert_eq!(bank.charges(), 2);
     // The one trial of the permission may come late.
@@ -186,15 +192,19 @@ async fn a_queued_call_outlasts_its_first_ticket_and_pays_when_the_replica_retur
 async fn a_call_without_a_wait_gives_up_after_a_lease_and_a_shutdown_ends_a_pause() {
     let (master, mut replica) = RedisServer::start_replicated();
     let raw = master.raw();
-    let locks = master.manager_builder().check_durability(true);
+    let locks = master
+        .manager_builder()
+        .durability(lockruntime::Durability::Checked);
     let locks = locks.build().unwrap();
-    let impatient = manager_builder(&master.url()).check_durability(true);
+    let impatient = manager_builder(&master.url()).durability(lockruntime::Durability::Checked);
     let impatient = impatient.build().unwrap();
     calls::connect(&impatient).await;
     replica.pause();
     let once = impatient.lock("unlimited").once(DAY);
-    let call = once.on_interrupted(OnInterrupted::Refuse);
-    let unlimited = call.run(async { Ok::<_, ()>(1) });
+    let call = once.on_interrupted(OnInterrupted::RefuseAfter(
+        lockruntime::EffectStart::AtStartEffect,
+    ));
+    let unlimited = call.run(async || Ok::<_, ()>(1));
     let bank = Bank::default();
     let stop = async {
         await_mark(&raw, "stopped").await;
@@ -202,7 +212,7 @@ async fn a_call_without_a_wait_gives_up_after_a_lease_and_a_shutdown_ends_a_paus
     };
     let stopped = join(bank.pay(&locks, "stopped"), stop);
     let (unlimited, (stopped, ())) = timing::soon("both end", join(unlimited, stopped)).await;
-    assert!(unlimited.unwrap_err().is_retryable());
+    assert!(unlimited.unwrap_err().is_safe_to_retry());
     assert_matches!(stopped, Err(LockError::ShuttingDown { .. }));
     assert!(!raw.has(&marks("stopped")));
 }
@@ -223,9 +233,11 @@ async fn a_mark_that_the_master_lacks_is_not_confirmed_with_the_others() {
     let after = async |earlier: &str, key: &str| {
         await_mark(&raw, earlier).await;
         timing::until("a batch waits", timing::timeout(), is_blocked).await;
-        let once = locks.lock(key).once(DAY);
-        let call = once.on_interrupted(OnInterrupted::Refuse);
-        let done = call.run(async { Ok::<_, ()>(raw.has(&marks(key))) }).await;
+        let once = locks.lock(lockruntime::raw(key)).once(DAY);
+        let call = once.on_interrupted(OnInterrupted::RefuseAfter(
+            lockruntime::EffectStart::AtStartEffect,
+        ));
+        let done = call.run(async || Ok::<_, ()>(raw.has(&marks(key)))).await;
         done.unwrap().unwrap().value
     };
     let lose = async {

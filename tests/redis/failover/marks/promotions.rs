@@ -150,7 +150,7 @@ async fn a_sentinel_user_without_its_permissions_is_reported_and_a_deaf_one_star
         timing::until_async("doctor names the permission", is_reported).await;
     }
     let error = bank.pay(&deaf, "deaf").await.unwrap_err();
-    assert!(!error.is_retryable() && format!("{error:#}").contains("+subscribe"));
+    assert!(!error.is_safe_to_retry() && format!("{error:#}").contains("+subscribe"));
     assert_eq!(bank.charges(), 1);
 
     sentinel.sentinels[0].kill();
@@ -202,7 +202,7 @@ async fn a_replica_only_counts_as_down_while_most_sentinels_reply() {
     let is_paused = || async {
         let key = format!("minority:{}", number.fetch_add(1, super::SeqCst));
         let paid = bank.pay_within(&locks, &key, super::BRIEFLY).await;
-        matches!(paid, Err(lockruntime::LockError::NotReplicated { .. }))
+        matches!(&paid, Err(lockruntime::LockError::Backend { source, .. }) if source.kind() == lockruntime::BackendErrorKind::NotReplicated)
     };
     timing::until_async("the payments pause", is_paused).await;
 }

@@ -37,7 +37,7 @@ impl Payer {
                 if own_bank.charges() > before {
                     charged.push(key);
                 } else {
-                    assert!(paid.unwrap_err().is_retryable());
+                    assert!(paid.unwrap_err().is_safe_to_retry());
                 }
                 timing::pass(timing::millis(20)).await;
             }

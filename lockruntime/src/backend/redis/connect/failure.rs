@@ -106,8 +106,7 @@ impl Failure {
                     "Redis at {address} can't be reached: it closed a new connection ({error}); \
                      check the address, that it is running, and {CHECK_PROXY}"
                 ),
-            )
-            .with_source(error),
+            ),
             Self::Redis(error) => server_error::failed(address, error),
             Self::NoHello { closed: true } => BackendError::new(
                 BackendErrorKind::Unreachable,

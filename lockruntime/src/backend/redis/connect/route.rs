@@ -253,7 +253,7 @@ fn redirected_to_itself(address: &str, error: RedisError) -> BackendError {
          moving, a proxy or a service mesh sends this address to another node, so check that each \
          node has its own address, and that it leads to that node"
     );
-    BackendError::new(crate::backend::BackendErrorKind::NotReady, message).with_source(error)
+    BackendError::new(crate::backend::BackendErrorKind::NotReady, message)
 }
 
 /// The address in a redirection. A server may leave out the host if it is its own, and writes `?` if it knows no name.

@@ -436,7 +436,7 @@ fn read_wait(reply: Value, address: &str) -> Result<usize, BackendError> {
         Err(error) if server_error::is_withheld(&error) => {
             let message = format!(
                 "Redis at {address}: {WAIT_IS_REFUSED}. Or, if your provider is durable in another \
-                 way, set check_durability(false) on the manager's builder"
+                 way, set durability(Durability::Provider) on the manager's builder"
             );
             Err(BackendError::new(server_error::kind_of(&error), message).with_source(error))
         }

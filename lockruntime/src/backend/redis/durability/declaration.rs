@@ -131,7 +131,7 @@ impl Declaration {
             return Ok(());
         }
         let message = self.explain_missing(&state.server);
-        Err(BackendError::new(BackendErrorKind::Unsupported, message))
+        Err(BackendError::new(BackendErrorKind::Undeclared, message))
     }
 
     /// The runbook quotes "isn't declared" and "has lost its data". `app` and `env` have no

@@ -24,7 +24,7 @@ pub(crate) const SET_BOTH: &str =
 pub(crate) const SHOW_OR_STATE: &str = "give the user +config|get (if you \
     can't, verify yourself that the server has `appendfsync always` and \
     `no-appendfsync-on-rewrite no`, and state that with LOCK_APPENDFSYNC=always, or with \
-    assume_appendfsync_always() on the manager's builder)";
+    durability(Durability::AppendfsyncAlways) on the manager's builder)";
 
 /// What is known of the [`SETTINGS`].
 #[derive(Clone, Debug, PartialEq, Eq)]

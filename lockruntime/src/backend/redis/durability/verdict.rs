@@ -25,7 +25,7 @@ use crate::backend::{BackendError, BackendErrorKind};
 
 /// `lockctl doctor` has this phrase in each line that stops such calls. The runbook quotes it.
 pub(crate) const REFUSALS: &str = "Until then, calls with on_interrupted = \"refuse\" fail, unless their manager has \
-     check_durability(false)";
+     Durability::Provider or Off";
 pub(crate) const TURN_ON: &str = "run CONFIG SET appendonly yes";
 pub(crate) const WAIT: &str = "wait until INFO persistence shows aof_rewrite_in_progress:0, aof_rewrite_scheduled:0 and \
      aof_last_bgrewrite_status:ok, and only then change the configuration file, because a restart \
@@ -159,9 +159,9 @@ impl Verdict {
             RETRY_REWRITE
         } else {
             "Or move to PostgreSQL, and copy your results by the steps in \
-             `lockruntime::guide::recovery`, \"Moving to another backend\". Or, if you accept the \
-             risk or your provider is durable in another way, set check_durability(false) on the \
-             manager's builder"
+             `lockruntime::guide::recovery`, \"Moving to another backend\". Or, if your provider is \
+             durable in another way, set durability(Durability::Provider) on the manager's builder; \
+             in a test, set Durability::Off"
         };
         Some(format!(
             "{}, so it can lose results, and a retry would pay again. Calls with on_interrupted = \
@@ -319,7 +319,7 @@ mod tests {
             let error = verdict.to_result("here").unwrap_err();
             assert_eq!(error.kind(), BackendErrorKind::Unsupported);
             let advice = error.to_string();
-            assert!(advice.contains("+info") && advice.contains("check_durability(false)"));
+            assert!(advice.contains("+info") && advice.contains("Durability::Provider"));
         }
     }
 

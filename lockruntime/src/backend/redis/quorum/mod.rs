@@ -70,9 +70,9 @@ use crate::backend::patience::MinWait;
 use crate::backend::redis::{Node, Removal, RemoveLock, RemovePlace};
 use crate::backend::{
     AcquireReply, AcquireRequest, Backend, BackendError, BackendErrorKind, BoxFuture, Capabilities,
-    HeartbeatReply, HeartbeatRequest, InterruptedList, Inventory, Listing, Notifier,
-    ReleaseRequest, Released, RenewRequest, Renewed, Replies, ServerInfo, Snapshot,
-    WithdrawRequest, Withdrawn,
+    Entry, HeartbeatReply, HeartbeatRequest, InterruptedList, Inventory, Listing, Notifier,
+    ReleaseRequest, Released, RenewRequest, Renewed, Replaced, Replacement, Replies, ServerInfo,
+    Snapshot, WithdrawRequest, Withdrawn, refuse_results,
 };
 use crate::error::ConfigError;
 use crate::health::Health;
@@ -103,7 +103,7 @@ const SNAPSHOT: Duration = Duration::from_secs(1);
 /// Locks stay exclusive as long as only a minority of the masters fails. If a master restarts or
 /// loses its data, it doesn't count toward a majority for 62 s. To notice that, the manager needs
 /// the permission `+info`. Callers get the lock in roughly FIFO order.
-pub struct QuorumBackend {
+pub(crate) struct QuorumBackend {
     shared: Arc<Quorum>,
 }
 
@@ -354,6 +354,14 @@ impl Backend for QuorumBackend {
     fn server_info(&self, listing: Listing) -> BoxFuture<Result<Vec<ServerInfo>, BackendError>> {
         let shared = Arc::clone(&self.shared);
         Box::pin(async move { Ok(shared.server_info(&listing).await) })
+    }
+
+    fn read_result(&self, _: &str) -> BoxFuture<Result<Option<Entry>, BackendError>> {
+        refuse_results()
+    }
+
+    fn replace_result(&self, _: &str, _: Replacement) -> BoxFuture<Result<Replaced, BackendError>> {
+        refuse_results()
     }
 
     fn snapshot(&self, record: &str) -> BoxFuture<Result<Snapshot, BackendError>> {

@@ -1,30 +1,33 @@
-//! Keys: the template with its values. Values are escaped, so that different values give different keys, and long keys are shortened.
+//! Keys. A program names a lock with a [`Key`], which a manager turns into a [`LockKey`] by applying
+//! its limit and its redaction.
 //!
-//! All services must do this in the same way. Otherwise they don't exclude each other.
+//! Values are escaped, so that different values give different keys, and long keys are shortened.
+
+mod escape;
+mod filling;
+mod given;
+mod placeholder;
 
 use std::cmp::Ordering;
-use std::fmt::{self, Display, Write};
+use std::fmt::{self, Display};
 use std::hash::{Hash, Hasher};
 use std::sync::Arc;
 
-use percent_encoding::percent_decode_str;
 use sha2::{Digest, Sha256};
 
-use crate::placeholder;
+use crate::deceptive::escape_deceptive;
 use crate::redact::{Redact, Shown};
+pub(crate) use escape::decode;
+use escape::{HASH_DIGITS, SHORTENED};
+pub(crate) use filling::Filling;
+pub(crate) use given::ListedMark;
+pub use given::{IntoKey, Key, KeyText, raw};
+
+/// The template of a key that has none.
+pub(crate) const NO_TEMPLATE: &str = "(none)";
 
 /// Longer keys, in bytes after escaping, are shortened to a prefix and a hash.
 pub(crate) const DEFAULT_LIMIT: usize = 512;
-
-/// Marks a shortened key. In an escaped text, two hexadecimal digits follow every `%`.
-const SHORTENED: &str = "%~";
-const HASH_DIGITS: usize = 64;
-/// Begins a text from `key!` that is escaped already. Methods take keys as `&str`, and every other text is a key of its own. Unicode
-/// reserves these three code points for a program's internal use.
-const ESCAPED: &str = "\u{fdd0}\u{fdd1}\u{fdd2}";
-/// After [`ESCAPED`]: the name of an empty value follows, or of one whose `Display` failed. No escaped text has a brace.
-const EMPTY_VALUE: char = '{';
-const FAILED_VALUE: char = '}';
 
 /// The name of one lock within an application and environment, for example `boleto:42`.
 ///
@@ -44,19 +47,14 @@ pub struct LockKey {
 }
 
 impl LockKey {
-    /// A key from the text for [`LockManager::lock`](crate::LockManager::lock). `:` isn't escaped.
+    fn of_escaped(key: Arc<str>) -> Self {
+        Self { key, shown: None }
+    }
+
+    /// The key that [`raw`] gives for this text.
     pub(crate) fn from_text(text: &str, limit: usize) -> Result<Self, InvalidKey> {
         let mut key = Filling::default();
-        match text.strip_prefix(ESCAPED) {
-            Some(rest) if Self::as_listed(rest).is_some() => key.key.push_str(rest),
-            Some(rest) if rest.starts_with(EMPTY_VALUE) => {
-                return Err(InvalidKey::EmptyValue(rest[1..].to_owned()));
-            }
-            Some(rest) if rest.starts_with(FAILED_VALUE) => {
-                return Err(InvalidKey::Display(rest[1..].to_owned()));
-            }
-            Some(_) | None => key.text(text),
-        }
+        key.text(text);
         key.finish(limit)
     }
 
@@ -74,9 +72,9 @@ impl LockKey {
         self == whole || shortened.is_some_and(|(_, digits)| digits == hash())
     }
 
-    /// Reads a key as `lockctl` lists it, or as [`as_str`](Self::as_str) returns it, for
-    /// [`LockManager::result`](crate::LockManager::result). Such a text is already escaped and
-    /// shortened, so as a string it would name another key. Returns `None` if no key has this text.
+    /// Reads a key as `lockctl` lists it, or as [`as_str`](Self::as_str) returns it, for any method
+    /// that takes a key. Such a text is already escaped and shortened, so [`raw`] would make another
+    /// key of it. Returns `None` if no key has this text.
     ///
     /// ```
     /// let key = lockruntime::LockKey::from_listed("boleto:INV%3A42").unwrap();
@@ -107,10 +105,7 @@ impl LockKey {
         let stands = !text.is_empty()
             && !text.contains(|c: char| c.is_control() || matches!(c, '{' | '}'))
             && escaped.split('%').skip(1).all(is_escape);
-        stands.then(|| Self {
-            key: text.into(),
-            shown: None,
-        })
+        stands.then(|| Self::of_escaped(text.into()))
     }
 
     /// The escaped text of the key, as it appears on the server after the prefix `lib_lock:app:env:`.
@@ -195,12 +190,16 @@ impl fmt::Debug for LockKey {
 }
 
 /// Why a key can't be used.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub(crate) enum InvalidKey {
     Empty,
     EmptyValue(String),
     Display(String),
     Serialize,
+    /// A literal was meant as a template.
+    Placeholder,
+    Marker,
+    NotListed,
 }
 
 impl Display for InvalidKey {
@@ -220,178 +219,19 @@ impl Display for InvalidKey {
                 "the Display implementation of <{name}> returned an error"
             ),
             Self::Serialize => f.write_str("failed to serialize the fingerprint"),
+            Self::Placeholder => f.write_str(
+                "a plain string isn't filled in, so all values would share one lock and one stored \
+                 result; build the key with `lockruntime::key!`, as in `key!(\"boleto:<id>\")`. If \
+                 the brackets are part of the key, keep it with `lockruntime::raw(text)`",
+            ),
+            Self::Marker => f.write_str(
+                "this text has the hidden marker with which `key!` started its strings before 0.7, \
+                 so it would name another lock; build the key with `key!` from its values, and \
+                 pass that `Key` on",
+            ),
+            Self::NotListed => f.write_str("no list contains this key; pass an unchanged entry"),
         }
     }
-}
-
-/// A key that is being created from a template, part by part.
-#[derive(Debug)]
-pub(crate) struct Filling {
-    key: String,
-    wrong: Option<InvalidKey>,
-}
-
-impl Default for Filling {
-    fn default() -> Self {
-        // room for a name and a UUID
-        let key = String::with_capacity(64);
-        Self { key, wrong: None }
-    }
-}
-
-impl Filling {
-    /// Adds text of the template. `:` isn't escaped.
-    pub(crate) fn text(&mut self, text: &str) {
-        push_escaped(&mut self.key, text, false);
-    }
-
-    /// Adds the value of a placeholder.
-    pub(crate) fn value(&mut self, name: &str, value: &dyn Display) {
-        let before = self.key.len();
-        let failed = write!(Escaping(&mut self.key), "{value}").is_err();
-        if failed {
-            self.wrong = Some(InvalidKey::Display(name.to_owned()));
-        } else if self.wrong.is_none() && self.key.len() == before {
-            self.wrong = Some(InvalidKey::EmptyValue(name.to_owned()));
-        }
-    }
-
-    /// A fingerprint that is complete already.
-    pub(crate) fn exactly(text: Result<String, fmt::Error>) -> Self {
-        let wrong = text.is_err().then_some(InvalidKey::Serialize);
-        let key = text.unwrap_or_default();
-        Self { key, wrong }
-    }
-
-    /// The text for a fingerprint: of any length, and its values may be empty.
-    pub(crate) fn into_text(self) -> Result<String, InvalidKey> {
-        match self.wrong {
-            Some(wrong @ (InvalidKey::Display(_) | InvalidKey::Serialize)) => Err(wrong),
-            Some(InvalidKey::Empty | InvalidKey::EmptyValue(_)) | None => Ok(self.key),
-        }
-    }
-
-    pub(crate) fn finish(self, limit: usize) -> Result<LockKey, InvalidKey> {
-        match self.wrong {
-            Some(wrong) => Err(wrong),
-            None if self.key.is_empty() => Err(InvalidKey::Empty),
-            None => Ok(LockKey {
-                key: bounded(self.key, limit).into(),
-                shown: None,
-            }),
-        }
-    }
-}
-
-/// The text that `key!` builds.
-#[derive(Debug, Default)]
-pub struct KeyText {
-    plain: String,
-    escaped: Filling,
-    /// A value has a `:`, so the plain text would be another key.
-    differs: bool,
-}
-
-impl KeyText {
-    /// Adds text of the template.
-    pub fn text(&mut self, text: &str) {
-        self.plain.push_str(text);
-        self.escaped.text(text);
-    }
-
-    pub(crate) fn value(&mut self, name: &str, value: &dyn Display) {
-        let mut text = String::new();
-        if write!(text, "{value}").is_err() {
-            self.escaped.wrong = Some(InvalidKey::Display(name.to_owned()));
-        }
-        self.differs |= text.contains(':');
-        self.plain.push_str(&text);
-        self.escaped.value(name, &text);
-    }
-
-    /// The text from which [`LockKey::from_text`] makes the attribute's key.
-    #[must_use]
-    pub fn finish(self) -> String {
-        let text = match self.escaped.wrong {
-            Some(InvalidKey::EmptyValue(name)) => format!("{ESCAPED}{EMPTY_VALUE}{name}"),
-            Some(InvalidKey::Display(name)) => format!("{ESCAPED}{FAILED_VALUE}{name}"),
-            _ if self.differs || self.plain.starts_with(ESCAPED) => {
-                ESCAPED.to_owned() + &self.escaped.key
-            }
-            Some(InvalidKey::Empty | InvalidKey::Serialize) | None => self.plain,
-        };
-        placeholder::note_filled(&text);
-        text
-    }
-}
-
-/// Whether a character can control a terminal, end a line or change the order of the text around it, or is invisible.
-pub(crate) fn is_deceptive(c: char) -> bool {
-    // but for U+2028 and U+2029, Unicode calls these "default ignorable"
-    c.is_control()
-        || matches!(c,
-            '\u{ad}' | '\u{34f}' | '\u{61c}' | '\u{115f}' | '\u{1160}' | '\u{17b4}' | '\u{17b5}' | '\u{180b}'..='\u{180f}'
-            | '\u{200b}'..='\u{200f}' | '\u{2028}'..='\u{202e}' | '\u{2060}'..='\u{206f}' | '\u{3164}' | '\u{fe00}'..='\u{fe0f}'
-            | '\u{feff}' | '\u{ffa0}' | '\u{fff0}'..='\u{fff8}' | '\u{1bca0}'..='\u{1bca3}' | '\u{1d173}'..='\u{1d17a}'
-            | '\u{e0000}'..='\u{e0fff}')
-}
-
-/// Writes such characters as JSON does, `\u202e`. Those of ASCII stay, because keys and JSON have escaped them already.
-pub(crate) fn escape_deceptive(text: &str) -> std::borrow::Cow<'_, str> {
-    let is_raw = |c: char| c > '~' && is_deceptive(c);
-    if !text.contains(is_raw) {
-        return text.into();
-    }
-    let escape = |c: char| {
-        if is_raw(c) {
-            let escape = |unit: &u16| format!("\\u{unit:04x}");
-            c.encode_utf16(&mut [0; 2]).iter().map(escape).collect()
-        } else {
-            c.to_string()
-        }
-    };
-    text.chars().map(escape).collect::<String>().into()
-}
-
-/// A writer that escapes the value of a placeholder.
-struct Escaping<'a>(&'a mut String);
-
-impl Write for Escaping<'_> {
-    fn write_str(&mut self, text: &str) -> fmt::Result {
-        push_escaped(self.0, text, true);
-        Ok(())
-    }
-}
-
-fn push_escaped(out: &mut String, text: &str, separator: bool) {
-    // most texts need no escapes
-    let plain = |byte: u8| {
-        (b' '..=b'~').contains(&byte)
-            && !matches!(byte, b'{' | b'}' | b'%')
-            && (byte != b':' || !separator)
-    };
-    if text.bytes().all(plain) {
-        return out.push_str(text);
-    }
-    for c in text.chars() {
-        if c.is_control() || matches!(c, '{' | '}' | '%') || (separator && c == ':') {
-            let mut bytes = [0; 4];
-            for byte in c.encode_utf8(&mut bytes).bytes() {
-                write!(out, "%{byte:02X}").expect("writing to a string never fails");
-            }
-        } else {
-            out.push(c);
-        }
-    }
-}
-
-/// Splits an escaped key at its colons, and undoes the escapes. `None` if the key is shortened.
-pub(crate) fn decode(key: &str) -> Option<Vec<String>> {
-    if key.contains(SHORTENED) {
-        return None;
-    }
-    let decode_part = |part| Some(percent_decode_str(part).decode_utf8().ok()?.into_owned());
-    key.split(':').map(decode_part).collect()
 }
 
 /// Whether the key has the form of the layer's keys: `idempotency:HASH:HASH`, with any suffix.
@@ -401,26 +241,6 @@ pub(crate) fn is_layer_key(key: &str) -> bool {
         *key.split(':').collect::<Vec<_>>(),
         ["idempotency", user, key, ..] if is_hash(user) && is_hash(key)
     )
-}
-
-/// Shortens a long key to a prefix and the hash of the whole key. Doesn't cut an escape in two.
-fn bounded(key: String, limit: usize) -> String {
-    if key.len() <= limit {
-        return key;
-    }
-    let hash = Sha256::digest(key.as_bytes());
-    let room = limit.saturating_sub(SHORTENED.len() + HASH_DIGITS);
-    let mut cut = key.floor_char_boundary(room);
-    if let Some(escape) = key.get(..cut).and_then(|prefix| prefix.rfind('%'))
-        && escape + 3 > cut
-    {
-        cut = escape;
-    }
-    let mut short = key;
-    short.truncate(cut);
-    short.push_str(SHORTENED);
-    short.push_str(&const_hex::encode(hash));
-    short
 }
 
 #[cfg(test)]

@@ -1,35 +1,9 @@
-//! Recognizes a key that was meant as a template, such as `lock("boleto:<id>")`. Only debug builds
-//! look for one.
+//! Recognizes a literal key that was meant as a template, such as `lock("boleto:<id>")`.
 
-use std::collections::BTreeSet;
-use std::sync::Mutex;
-
-use crate::os::mutex::lock;
-
-/// Bounds [`FILLED`], because clients may choose the values of keys. The check ends once it is full.
-const MOST_FILLED: usize = 1_000;
-
-/// The texts from `key!` that only look like templates. They are plain strings, which programs
-/// compare and store, so they can't carry a marker.
-static FILLED: Mutex<BTreeSet<String>> = Mutex::new(BTreeSet::new());
-
-/// Remembers that `key!` has built this text.
-pub(crate) fn note_filled(text: &str) {
-    if cfg!(debug_assertions) && has_placeholder(text) {
-        let mut filled = lock(&FILLED);
-        if filled.len() < MOST_FILLED {
-            filled.insert(text.to_owned());
-        }
-    }
-}
-
-/// Whether the text has a placeholder, and certainly doesn't come from `key!`.
+/// Most keys have no bracket, and this finds that out faster than a search for a `char`.
 #[inline]
-pub(crate) fn is_unfilled(text: &str) -> bool {
-    cfg!(debug_assertions) && has_placeholder(text) && {
-        let filled = lock(&FILLED);
-        filled.len() < MOST_FILLED && !filled.contains(text)
-    }
+pub(super) fn is_unfilled(text: &str) -> bool {
+    text.bytes().any(|byte| matches!(byte, b'<' | b'{')) && has_placeholder(text)
 }
 
 fn has_placeholder(text: &str) -> bool {
