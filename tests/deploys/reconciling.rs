@@ -199,10 +199,11 @@ async fn each_key_gets_its_turn_under_a_quota_whatever_its_ttl_as_others_come_an
         let newcomer = format!("new-{run}");
         pay(&locks, &bank, &newcomer, WEEK).await.unwrap_err();
         assert_eq!(reconcile(&locks, &bank).await, 31);
-        _ = locks
-            .forget_result(lockruntime::raw(format!("boleto:{newcomer}")))
-            .await
-            .unwrap();
+        let not_done = async || Ok::<_, ()>(lockruntime::Resolution::<()>::NotDone);
+        let resolved = locks
+            .resolve(lockruntime::key!("boleto:<newcomer>"), not_done)
+            .await;
+        assert_eq!(resolved.unwrap(), Ok(lockruntime::Resolved::NotDone));
         let lookups = std::mem::take(&mut bank.books().lookups);
         assert_eq!(lookups.len(), 20);
         // A run that a time limit cuts short only makes its first lookups.

@@ -27,6 +27,24 @@ on_each_driver! {
         assert_eq!(bank.receipts().await, [done.value]);
     }
 
+    async fn any_error_leaves_a_mark_if_the_effect_starts_with_the_function(bank: Bank) {
+        let key = lockruntime::raw(&bank.key);
+        let refuse = OnInterrupted::RefuseAfter(lockruntime::EffectStart::WithFunction);
+        let once = bank.locks.lock(&key).once(DAY).on_interrupted(refuse);
+        let fails = once.transaction(&bank.db, async |_| Err::<i64, _>(Failure::Declined));
+        fails.await.unwrap().unwrap_err();
+        let not_done = || ready(Ok::<_, ()>(Resolution::<i64>::NotDone));
+        assert_eq!(bank.locks.resolve(&key, not_done).await.unwrap(), Ok(Resolved::NotDone));
+    }
+
+    async fn the_providers_level_copies_the_result_that_replaces_a_mark(bank: Bank) {
+        let redis = tests::RedisServer::start();
+        tests::lockctl::init(&redis.url());
+        let locks = redis.manager_builder().durability(lockruntime::Durability::Provider).build().unwrap();
+        request(&bank, &locks, &bank.db).await.unwrap();
+        assert!(locks.result_ttl(&bank.key).await.unwrap().is_some());
+    }
+
     async fn on_a_redis_that_can_forget_a_transaction_that_refuses_only_replays(bank: Bank) {
         let redis = tests::RedisServer::start();
         let checked = redis.manager_builder().durability(lockruntime::Durability::Checked).build().unwrap();
@@ -120,11 +138,11 @@ async fn a_transaction_with_on_mark_does_not_begin_at_a_mark() {
         matches!(refused, Err(LockError::Interrupted { .. })),
         "{refused:?}"
     );
-    assert_eq!(
-        bank.locks
-            .forget_result(lockruntime::raw(&bank.key))
-            .await
-            .unwrap(),
-        lockruntime::Forgotten::Deleted
-    );
+    let forgotten = bank
+        .locks
+        .forget_result_in(&bank.db, lockruntime::raw(&bank.key));
+    assert_eq!(forgotten.await.unwrap(), lockruntime::Forgotten::OnlyMarked);
+    let not_done = || ready(Ok::<_, ()>(Resolution::<()>::NotDone));
+    let resolved = bank.locks.resolve(lockruntime::raw(&bank.key), not_done);
+    assert_eq!(resolved.await.unwrap(), Ok(Resolved::NotDone));
 }

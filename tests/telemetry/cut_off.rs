@@ -305,3 +305,47 @@ fn the_runbook_quotes_these_lines() {
         assert!(runbook.contains(phrase), "{phrase}");
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_timeout_inside_run_to_end_warns_of_the_order_of_layers() {
+    let process = start();
+    let handler = async { timeout(SECOND, hang("timeout-inside")).await.is_err() };
+    assert!(process.manager().run_to_end(handler).await);
+    assert_warnings(
+        "key=timeout-inside",
+        &["add your timeout layer after `RunToEnd`"],
+    );
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_success_after_did_not_happen_is_stored_with_a_warning() {
+    #[distributed_lock(
+        key = "<key>",
+        once = "forever",
+        on_interrupted = "refuse",
+        ignore(cards)
+    )]
+    async fn pay(key: &str, cards: &[bool]) -> Result<bool, LockError> {
+        for is_accepted in cards {
+            let effect = lockruntime::start_effect();
+            if *is_accepted {
+                return Ok(true);
+            }
+            effect.did_not_happen();
+        }
+        Ok(false)
+    }
+
+    let process = start();
+    let locks = process.manager();
+    assert!(!locks.scope(pay("only-declined", &[false])).await.unwrap());
+    assert!(!locks.scope(pay("only-declined", &[true])).await.unwrap());
+    assert_lines(&logs::warnings_about(&["only-declined"]), &["return `Err`"]);
+    assert!(
+        locks
+            .scope(pay("second-card", &[false, true]))
+            .await
+            .unwrap()
+    );
+    assert_lines(&logs::warnings_about(&["second-card"]), &[]);
+}

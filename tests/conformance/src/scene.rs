@@ -7,7 +7,10 @@ use std::time::Duration;
 
 use lockruntime::backend::{Capabilities, Held, ProcessId, Snapshot};
 use lockruntime::testing::TestLocks;
-use lockruntime::{Event, LockError, LockManager, LockManagerBuilder, ResultLookup};
+use lockruntime::{
+    Event, Forgotten, LockError, LockManager, LockManagerBuilder, Resolution, Resolved,
+    ResultLookup,
+};
 use serde::de::IgnoredAny;
 use tokio::runtime::Builder;
 use tokio::task::LocalSet;
@@ -270,6 +273,17 @@ impl Scene {
             return None;
         };
         Some(remaining)
+    }
+
+    /// Checks that `forget_result` leaves the key's mark, and then resolves that mark as not done.
+    pub(crate) async fn clear_mark(&self, manager: &LockManager) {
+        let key = lockruntime::raw(&self.key);
+        let forgotten = manager.forget_result(&key).await.unwrap();
+        assert_eq!(forgotten, Forgotten::OnlyMarked);
+        self.until("it is free", |lock| lock.held.is_none()).await;
+        let not_done = async || Ok::<_, ()>(Resolution::<()>::NotDone);
+        let resolved = manager.resolve(&key, not_done).await.unwrap();
+        assert_eq!(resolved, Ok(Resolved::NotDone));
     }
 
     async fn look_up(&self) -> ResultLookup<IgnoredAny> {

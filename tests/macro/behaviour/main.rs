@@ -17,6 +17,7 @@ mod or_else;
 mod outcomes;
 mod reentry;
 mod replays;
+mod requests;
 mod results;
 mod send;
 mod single_flight;

@@ -198,3 +198,46 @@ fn a_conflict_shows_no_misplaced_password() {
         assert!(!error.contains("secret"), "{error}");
     }
 }
+
+#[tokio::test]
+async fn a_wrapped_backend_serves_one_manager_which_can_read_and_update_results() {
+    let server = RedisServer::start();
+    let backend = backend_from_url(&format!("redis://{}", server.address())).unwrap();
+    let builder = |environment| {
+        let builder = LockManager::builder().backend(Wrapper(Arc::clone(&backend)));
+        let builder = builder.wait(tests::timing::long_wait());
+        builder.app(APP).environment(environment)
+    };
+    assert!(refusal(builder("not a name")).contains("not a name"));
+    let locks = builder("prod").build().unwrap();
+    assert!(refusal(builder("staging")).contains("another manager"));
+
+    let once = locks.lock("wrapped").once(std::time::Duration::MAX);
+    let payment = once.on_interrupted(lockruntime::OnInterrupted::Run);
+    payment
+        .run(async || Ok::<u8, ()>(1))
+        .await
+        .unwrap()
+        .unwrap();
+    let updated = locks.update_result("wrapped", |value: &mut u8| *value = 2);
+    drop(updated.await.unwrap());
+    let stored = locks.result::<u8>("wrapped").await.unwrap();
+    assert!(matches!(stored, lockruntime::ResultLookup::Found(found) if found.value == Some(2)));
+}
+
+#[tokio::test]
+async fn a_chain_of_causes_has_the_error_of_a_connection_once() {
+    let mut server = RedisServer::start();
+    server.kill();
+    let locks = LockManager::from_url(&server.url()).unwrap();
+    let error = locks.lock("refused").try_acquire().await.unwrap_err();
+    let first: &dyn std::error::Error = &error;
+    let chain = std::iter::successors(Some(first), |error| error.source());
+    let text: String = chain.map(ToString::to_string).collect();
+    assert_eq!(text.matches("os error").count(), 1, "{text}");
+    assert_eq!(
+        format!("{error:#}").matches("os error").count(),
+        1,
+        "{error:#}"
+    );
+}

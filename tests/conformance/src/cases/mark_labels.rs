@@ -122,13 +122,7 @@ pub async fn a_mark_that_expires_while_its_function_runs_still_refuses_a_waiter(
         scene.refuses_amount(&other, 5_000, true).await;
     };
     assert_eq!(join(first, waiter).await.0.unwrap(), Err(()));
-    assert_eq!(
-        manager
-            .forget_result(lockruntime::raw(&scene.key))
-            .await
-            .unwrap(),
-        lockruntime::Forgotten::Deleted
-    );
+    scene.clear_mark(&manager).await;
     scene.end(1).await;
 }
 

@@ -56,7 +56,7 @@ impl Scene {
         (call, panics)
     }
 
-    /// Checks that an attempt has left a mark, which errors keep, and which `forget_result` clears.
+    /// Checks that an attempt has left a mark, which errors and `forget_result` keep, and clears it.
     async fn assert_marked(&self, manager: &LockManager, cause: &str) {
         assert!(self.is_told(manager).await, "{cause}");
         assert!(
@@ -68,14 +68,7 @@ impl Scene {
             left > Some(DAY / 2) && left <= Some(DAY),
             "{cause}: {left:?}"
         );
-        assert_eq!(
-            manager
-                .forget_result(lockruntime::raw(&self.key))
-                .await
-                .unwrap(),
-            lockruntime::Forgotten::Deleted,
-            "{cause}"
-        );
+        self.clear_mark(manager).await;
         assert!(!self.is_told(manager).await, "{cause}: forgotten");
     }
 }
@@ -303,18 +296,13 @@ pub async fn a_mark_can_be_forgotten_during_min_hold(scene: Scene) {
         .await;
     assert!(matches!(capped, Err(LockError::HoldCapReached { .. })));
     timing::until("the mark shows", async || scene.mark().await.is_some()).await;
-    assert_eq!(
-        manager
-            .forget_result(lockruntime::raw(&scene.key))
-            .await
-            .unwrap(),
-        lockruntime::Forgotten::Deleted
-    );
+
     let owner = scene.held().await.owner;
     _ = manager
         .evict(lockruntime::raw(&scene.key), owner)
         .await
         .unwrap();
+    scene.clear_mark(&manager).await;
     assert!(!scene.is_told(&manager).await);
     scene.end(0).await;
 }

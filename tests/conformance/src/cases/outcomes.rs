@@ -63,13 +63,10 @@ impl Scene {
     }
 
     async fn clean_up(&self, manager: &LockManager, warnings: usize) {
-        assert_eq!(
-            manager
-                .forget_result(lockruntime::raw(&self.key))
-                .await
-                .unwrap(),
-            lockruntime::Forgotten::Deleted
-        );
+        let forgotten = manager.forget_result(lockruntime::raw(&self.key)).await;
+        if forgotten.unwrap() == lockruntime::Forgotten::OnlyMarked {
+            self.clear_mark(manager).await;
+        }
         self.end(warnings).await;
     }
 }

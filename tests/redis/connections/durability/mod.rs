@@ -6,6 +6,7 @@ mod fsync;
 mod grants;
 mod new_connections;
 mod promotions;
+mod provider;
 
 use std::sync::atomic::{AtomicU32, Ordering::SeqCst};
 use std::time::Duration;

@@ -14,7 +14,7 @@ fn main() {
     let locks = LockManager::memory();
     let pay = || async { Ok::<u8, ()>(1) };
     let once = locks.lock("a").once(Duration::from_secs(1));
-    let _queued = once.clone().run(pay());
-    let _rejected = once.fingerprint("a").try_run(pay());
-    let _stated = stated(&locks).run(pay());
+    let _queued = once.clone().run(pay);
+    let _rejected = once.fingerprint("a").try_run(pay);
+    let _stated = stated(&locks).run(pay);
 }
