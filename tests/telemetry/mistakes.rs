@@ -239,7 +239,7 @@ async fn a_mistake_that_lasts_is_logged_once_a_minute() {
 }
 
 #[test]
-fn calls_that_refuse_warn_once_if_the_environment_has_chosen_memory() {
+fn calls_that_refuse_warn_once_if_a_url_has_chosen_memory() {
     let mut program = std::process::Command::new(env!("CARGO_BIN_EXE_first_try"));
     let output = program
         .args(["tracing", "from-env"])
@@ -247,7 +247,7 @@ fn calls_that_refuse_warn_once_if_the_environment_has_chosen_memory() {
     let log = String::from_utf8(output.output().unwrap().stdout).unwrap();
     // Before that line, a call has "run", or the code has chosen its backend.
     let (before, after) = log.split_once("charging").unwrap();
-    let count = |log: &str| log.matches("LOCK_URL is memory://").count();
+    let count = |log: &str| log.matches("URL is memory://").count();
     assert_eq!((count(before), count(after)), (0, 1), "{log}");
 }
 

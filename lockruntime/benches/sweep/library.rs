@@ -47,9 +47,7 @@ pub(crate) async fn run(
 }
 
 pub(crate) async fn is_locked(locks: &LockManager, key: &str) -> Result<bool, Error> {
-    Ok(locks
-        .snapshot(lockruntime::raw(format!("key:{key}")))
-        .await?
-        .held
-        .is_some())
+    // The last release only takes a reference.
+    let key = lockruntime::key!("key:<key>");
+    Ok(locks.snapshot(&key).await?.held.is_some())
 }

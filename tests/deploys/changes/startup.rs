@@ -13,17 +13,11 @@ async fn check(locks: &LockManager, new_locks: &LockManager) -> Result<(), Failu
     // Begin two_managers.md
     let wait = Duration::from_secs(5);
     // Instances that shared a key would wait for each other.
-    let key = format!("startup:{}", std::time::UNIX_EPOCH.elapsed()?.as_nanos());
-    // On the page: let inner = NEW_LOCKS.lock(&key).wait(wait).run(async || {});
-    let inner = new_locks
-        .lock(lockruntime::raw(&key))
-        .wait(wait)
-        .run(async || {});
-    locks
-        .lock(lockruntime::raw(&key))
-        .wait(wait)
-        .run(|| inner)
-        .await??;
+    let now = std::time::UNIX_EPOCH.elapsed()?.as_nanos();
+    let key = lockruntime::key!("startup:<now>");
+    // On the page: let inner = || NEW_LOCKS.lock(&key).wait(wait).run(async || {});
+    let inner = || new_locks.lock(&key).wait(wait).run(async || {});
+    locks.lock(&key).wait(wait).run(inner).await??;
     // End two_managers.md
     Ok(())
 }

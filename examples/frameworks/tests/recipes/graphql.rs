@@ -123,7 +123,8 @@ async fn idempotency_keys_replays_a_refusal_while_once_lets_the_retry_run() {
     assert_eq!(mutate(&locks, with_layer, field).await, refused);
     let retried = mutate(&locks, sign_in(1, 1), field).await;
     assert_eq!(retried, json!({ "data": { "invite": true } }));
-    assert!(manager.stored_result(key).await.unwrap().is_some());
+    let stored = manager.result::<serde_json::Value>(key).await;
+    assert!(matches!(stored, Ok(lockruntime::ResultLookup::Found(_))));
 }
 
 #[tokio::test(start_paused = true)]

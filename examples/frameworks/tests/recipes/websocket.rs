@@ -39,7 +39,10 @@ async fn assert_closes(mut socket: Socket) {
 }
 
 async fn is_free(service: &Service, user: u64) -> bool {
-    let snapshot = service.locks.snapshot(&format!("session:{user}")).await;
+    let snapshot = service
+        .locks
+        .snapshot(lockruntime::key!("session:<user>"))
+        .await;
     snapshot.unwrap().held.is_none()
 }
 

@@ -4,6 +4,7 @@ use lockruntime::{BackendErrorKind, Durability, LockError, LockManager, OnMark};
 use tests::lockctl::init;
 use tests::server::{Settings, manager_builder};
 use tests::topology::{Cluster, Sentinel, Topology};
+use tests::wire::ENVIRONMENT;
 use tests::{RedisServer, calls};
 
 use super::{assert_not_started, pay};
@@ -53,17 +54,17 @@ async fn no_payment_waits_for_a_replica() {
 #[tokio::test(flavor = "multi_thread")]
 async fn sentinel_needs_a_declaration_and_a_cluster_has_none() {
     let sentinel = Sentinel::start();
-    let locks = manager(&sentinel.url(), Durability::Provider);
-    init(&sentinel.url());
+    let locks = manager(&sentinel.url_in(ENVIRONMENT), Durability::Provider);
+    init(&sentinel.url_in(ENVIRONMENT));
     locks.scope(pay(1)).await.unwrap();
     assert_eq!(
-        tests::lockctl::lockctl(&sentinel.url(), &["retire"]).code,
+        tests::lockctl::lockctl(&sentinel.url_in(ENVIRONMENT), &["retire"]).code,
         0
     );
     assert_undeclared(&locks, 2).await;
 
     let cluster = Cluster::start();
-    let locks = manager(&cluster.url(), Durability::Provider);
+    let locks = manager(&cluster.url_in(ENVIRONMENT), Durability::Provider);
     locks.scope(pay(1)).await.unwrap();
 }
 

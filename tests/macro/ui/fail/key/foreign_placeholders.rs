@@ -74,7 +74,7 @@ macro_rules! locked {
 
 locked!("/boletos/:id", id);
 
-fn keys(id: u64) -> [String; 2] {
+fn keys(id: u64) -> [lockruntime::Key; 2] {
     [key!("boleto:#{id}"), key!("boleto:%d")]
 }
 

@@ -64,16 +64,16 @@ impl Boxed for Service {
     }
 }
 
-static KEY: LazyLock<String> = LazyLock::new(|| key!("a:%s", allow(literal_text)));
+static KEY: LazyLock<lockruntime::Key> = LazyLock::new(|| key!("a:%s", allow(literal_text)));
 
-fn in_any_expression<T: std::fmt::Display>(id: T) -> String {
-    let borrowed: &str = &key!("a:#{id}", allow(literal_text));
-    if key!("a:%s", allow(literal_text)) == borrowed {
-        key!("a:%s", allow(literal_text)).clear();
+fn in_any_expression<T: std::fmt::Display>(id: T) -> lockruntime::Key {
+    let borrowed = &key!("a:#{id}", allow(literal_text));
+    if key!("a:%s", allow(literal_text)) == *borrowed {
+        drop(key!("a:%s", allow(literal_text)).template("a"));
     }
-    match key!("a:${n}", allow(literal_text), n = id.to_string()).as_str() {
-        "" => format!("{}", key!("a:%s", allow(literal_text))),
-        _ => key!("a:%s", allow(literal_text)) + "b",
+    match key!("a:${n}", allow(literal_text), n = id.to_string()).cmp(borrowed) {
+        std::cmp::Ordering::Less => dbg!(key!("a:%s", allow(literal_text))),
+        _ => key!("a:%s", allow(literal_text)),
     }
 }
 

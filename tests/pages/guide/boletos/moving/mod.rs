@@ -70,16 +70,10 @@ pub(crate) async fn main() -> Result<(), BankError> {
     // Begin two_managers.md
     let wait = Duration::from_secs(5);
     // Instances that shared a key would wait for each other.
-    let key = format!("startup:{}", std::time::UNIX_EPOCH.elapsed()?.as_nanos());
-    let inner = NEW_LOCKS
-        .lock(lockruntime::raw(&key))
-        .wait(wait)
-        .run(async || {});
-    locks
-        .lock(lockruntime::raw(&key))
-        .wait(wait)
-        .run(|| inner)
-        .await??;
+    let now = std::time::UNIX_EPOCH.elapsed()?.as_nanos();
+    let key = lockruntime::key!("startup:<now>");
+    let inner = || NEW_LOCKS.lock(&key).wait(wait).run(async || {});
+    locks.lock(&key).wait(wait).run(inner).await??;
     // End two_managers.md
 
     let bank = Bank::new(std::env::var("BANK_URL")?, tests::timing::timeout())?;
