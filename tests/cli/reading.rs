@@ -197,7 +197,7 @@ async fn a_stored_fingerprint_is_compared_with_each_form_that_a_call_can_have() 
         value(1).extra("a", Some(1)).extra("a", Some(2)),
     ] {
         let error = result.compare_fingerprint(&wrong).unwrap_err();
-        assert!(matches!(error, LockError::InvalidKey { .. }), "{error}");
+        assert!(matches!(error, LockError::Misuse { .. }), "{error}");
     }
 }
 

@@ -93,20 +93,20 @@ async fn every_method_that_takes_a_key_redacts_its_errors() {
             assert_eq!(error.key(), key);
         }
         let invalid = locks.resolve(entry("{a@example.com}"), ask).await;
-        assert_redacted(&invalid.unwrap_err(), redact);
+        assert!(!format!("{:?}", invalid.unwrap_err()).contains("example.com"));
     }
 }
 
 #[tokio::test]
 async fn a_key_from_a_list_is_redacted_too() {
     let server = RedisServer::start();
-    // `snapshot` only reads a text as an escaped key after it has found the literal one free.
     let listed = "export:%7Ba@example.com%7D";
     let foreign = ["RPUSH", &wire::record(listed), "foreign"];
     server.raw().run::<()>(&foreign);
     for redact in [Redact::VALUES, Redact::NOTHING] {
         let locks = server.manager_builder().redact(redact).build().unwrap();
-        let error = locks.snapshot(listed).await.unwrap_err();
+        let key = lockruntime::LockKey::from_listed(listed).unwrap();
+        let error = locks.snapshot(key).await.unwrap_err();
         assert_eq!(error.key(), listed);
         assert_redacted(&error, redact);
     }

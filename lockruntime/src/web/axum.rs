@@ -113,7 +113,8 @@ mod tests {
 
     use super::*;
     use crate::web::LockProblem;
-    use crate::web::problem::tests::{assert_same, every_form};
+    use crate::web::problem::tests::assert_same;
+    use crate::web::refusal::tests::every_form;
     use crate::web::refusal::tests::{assert_problem, busy, every_error};
 
     /// Reads the content of a response.

@@ -92,26 +92,7 @@ pub(super) mod tests {
     use crate::key::LockKey;
     use crate::options::Mode;
     use crate::redact::Redact;
-    use crate::web::refusal::tests::every_error;
-
-    /// Every variant, also as the error of an inner call and of a rollback.
-    pub(in crate::web) fn every_form() -> Vec<LockError> {
-        let errors = || every_error().into_iter().map(|(error, _)| error);
-        let mut forms: Vec<_> = errors().collect();
-        for mut error in errors() {
-            error.set_inner();
-            forms.push(error);
-        }
-        #[cfg(feature = "transaction")]
-        for error in errors() {
-            if let LockError::Backend { key, source, .. } = error {
-                let error = LockError::from_backend(key, Mode::Queue, source.rolled_back());
-                assert!(error.is_rolled_back());
-                forms.push(error);
-            }
-        }
-        forms
-    }
+    use crate::web::refusal::tests::every_form;
 
     /// Compares a problem with the parts of a framework's response.
     pub(in crate::web) fn assert_same(

@@ -349,9 +349,9 @@ pub(super) mod tests {
             ShuttingDown { key: key(), mode, inner: true } => 503,
             Backend { key: key(), mode, source: down(), inner } => 503,
             Backend { key: key(), mode, source: down().after_work(), inner } => 503,
-            Backend { key: key(), mode, source: source(Kind::Permission), inner } => 500,
             Backend { key: key(), mode, source: source(Kind::NoQuorum), inner } => 503,
             Backend { key: key(), mode, source: source(Kind::NotReplicated), inner } => 503,
+            Backend { key: key(), mode, source: source(Kind::Permission), inner } => 500,
             Unsupported { key: key(), mode, what: "confidential" } => 500,
             Interrupted { key: key(), mode, nested: false } => 409,
             Interrupted { key: key(), mode, nested: true } => 409,
@@ -359,6 +359,25 @@ pub(super) mod tests {
             CommitUnknown { key: key(), mode, source: down(), once: true } => 503,
             CommitUnknown { key: key(), mode, source: down(), once: false } => 500,
         }
+    }
+
+    /// Every variant, also as the error of an inner call and of a rollback.
+    pub(in crate::web) fn every_form() -> Vec<LockError> {
+        let errors = || every_error().into_iter().map(|(error, _)| error);
+        let mut forms: Vec<_> = errors().collect();
+        for mut error in errors() {
+            error.set_inner();
+            forms.push(error);
+        }
+        #[cfg(feature = "transaction")]
+        for error in errors() {
+            if let LockError::Backend { key, source, .. } = error {
+                let error = LockError::from_backend(key, Mode::Queue, source.rolled_back());
+                assert!(error.is_rolled_back());
+                forms.push(error);
+            }
+        }
+        forms
     }
 
     pub(in crate::web) fn busy(remaining: Option<Duration>) -> LockError {
@@ -462,7 +481,7 @@ pub(super) mod tests {
 
     #[test]
     fn an_error_answers_its_caller_as_its_response_answers_the_client() {
-        for error in crate::web::problem::tests::every_form() {
+        for error in every_form() {
             let refusal = Refusal::of(&error);
             if refusal.step == Step::Started {
                 assert!(error.may_have_run(), "{error}");

@@ -56,6 +56,19 @@ impl Scene {
         }
     }
 
+    /// Asks the backend itself, because `result` doesn't show a mark beside a result.
+    pub(crate) async fn assert_no_mark(&self) {
+        let process = self.process();
+        let mark = loop {
+            match process.backend.mark(&process.record).await {
+                Ok(mark) => break mark,
+                Err(error) => assert!(error.kind().is_transient(), "{error}"),
+            }
+            timing::pass(timing::TICK).await;
+        };
+        assert_eq!(mark, None);
+    }
+
     /// Checks who holds the key.
     pub(crate) async fn assert_holder(&self, ticket: &AcquireRequest, token: FencingToken) {
         let held = self.held().await;

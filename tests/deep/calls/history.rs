@@ -117,7 +117,7 @@ pub(crate) enum Error {
     Interrupted,
     HoldCapReached,
     Lost(LossReason),
-    /// `SelfDeadlock`, `InvalidKey` or `PermitsDiffer`.
+    /// `SelfDeadlock`, `Misuse` or `PermitsDiffer`.
     CannotNest,
 }
 

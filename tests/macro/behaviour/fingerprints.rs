@@ -143,7 +143,14 @@ async fn a_call_with_unusable_extras_does_not_run() {
         (locks.scope(broken(1)).await, "failed to serialize"),
     ] {
         let error = outcome.unwrap_err();
-        assert!(matches!(error, LockError::InvalidKey { .. }), "{error}");
+        // The attribute blames the request's value, as it does for a key.
+        let is_of_value = cause == "failed to serialize";
+        assert_eq!(
+            matches!(error, LockError::Misuse { .. }),
+            !is_of_value,
+            "{error}"
+        );
+        assert_eq!(matches!(error, LockError::InvalidKey { .. }), is_of_value);
         assert!(error.to_string().contains(cause), "{error}");
     }
     assert_eq!(locks.result_ttl("invoice").await.unwrap(), None);

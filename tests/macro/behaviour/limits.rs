@@ -60,7 +60,7 @@ async fn calls_nest_256_deep_and_no_more() {
         locks.scope(descend(0, step, 256)).await.unwrap();
         let too_deep = locks.scope(descend(0, step, 257)).await;
         assert!(
-            matches!(too_deep, Err(LockError::InvalidKey { .. })),
+            matches!(too_deep, Err(LockError::Misuse { .. })),
             "257 levels: {too_deep:?}"
         );
         let error = locks.scope(descend(0, step, u32::MAX)).await.unwrap_err();

@@ -313,7 +313,7 @@ fn the_work_and_its_drop_can_use_other_keys() {
                     drops.fetch_add(1, SeqCst);
                 })
             };
-            // The work is dropped without a runtime, at its end, as a duplicate, and in a shutdown.
+            // The work is dropped at its end and in a shutdown. The other two calls never create it.
             drop(flights.run(1, || work(true)));
             runtime.block_on(async {
                 assert_eq!(flights.run(1, || work(true)).await.unwrap(), 2);
@@ -321,7 +321,7 @@ fn the_work_and_its_drop_can_use_other_keys() {
                 drop(flights.run(1, || work(false)));
             });
             drop(runtime);
-            assert_eq!(drops.load(SeqCst), 4);
+            assert_eq!(drops.load(SeqCst), 2);
             assert_eq!(flights.running(), 0);
         }
     });

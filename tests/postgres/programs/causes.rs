@@ -28,7 +28,7 @@ pub(crate) fn has_cause(trace: &Trace, number: usize) -> bool {
         Ok(_) | Err(Failure::Own | Failure::Other | Failure::Dropped) => true,
         Err(Failure::Lock(LockError::Busy { .. })) => causes.may_be_busy(),
         Err(Failure::Lock(LockError::NoResult { .. })) => causes.may_find_result(),
-        Err(Failure::Lock(LockError::InvalidKey { .. })) => {
+        Err(Failure::Lock(LockError::Misuse { .. })) => {
             causes.may_find_claim() || causes.has_ended()
         }
         Err(Failure::Lock(LockError::CommitUnknown { .. })) => causes.has_ended(),

@@ -324,10 +324,7 @@ async fn a_call_inside_itself_is_also_refused_after_the_time_of_once() {
     let _outer = briefly().claim_within::<(), _>(&mut tx).await.unwrap();
     tx.run("SELECT pg_sleep(0.01)").await.unwrap();
     let inner = briefly().try_claim_within::<(), _>(&mut tx).await;
-    assert!(
-        matches!(inner, Err(LockError::InvalidKey { .. })),
-        "{inner:?}"
-    );
+    assert!(matches!(inner, Err(LockError::Misuse { .. })), "{inner:?}");
 }
 
 #[tokio::test]

@@ -409,7 +409,7 @@ on_each_driver! {
         async fn outer(locks: &LockManager, tx: &mut Tx<'_>, key: &str) -> Result<i64, Failure> {
             tx.run("ROLLBACK").await?;
             let inner = lock_error(pay(locks, tx, key, "").await);
-            assert!(matches!(inner, LockError::InvalidKey { .. }), "{inner}");
+            assert!(matches!(inner, LockError::Misuse { .. }), "{inner}");
             Ok(tx.book(key).await?)
         }
         let locks = bank.without_storage();

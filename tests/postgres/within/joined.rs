@@ -348,7 +348,7 @@ async fn the_claim_of_a_function_that_was_dropped_is_never_taken_over() {
         }
         let error = once(tx, key, add(tx)).await.unwrap_err();
         assert!(
-            matches!(error.downcast_ref(), Some(LockError::InvalidKey { .. })),
+            matches!(error.downcast_ref(), Some(LockError::Misuse { .. })),
             "{error}"
         );
     });

@@ -89,7 +89,7 @@ impl Load {
                         .take_while(char::is_ascii_alphanumeric)
                         .collect();
                     assert!(
-                        ["WaitTimedOut", "Backend", "Lost", "NotReplicated"].contains(&&*name),
+                        ["WaitTimedOut", "Backend", "Lost"].contains(&&*name),
                         "{error:?}"
                     );
                     *errors.entry(name).or_default() += 1;

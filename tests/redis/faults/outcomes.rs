@@ -82,8 +82,8 @@ async fn a_function_never_runs_without_its_lock() {
         [
             "WaitTimedOut",
             "Busy",
-            "Permission",
-            "Permission",
+            "Backend",
+            "Backend",
             "Backend",
             "Backend"
         ],
@@ -285,10 +285,10 @@ async fn without_a_manager(id: &str) -> Result<(), LockError> {
     Ok(())
 }
 
-/// Eleven causes, from a busy lock to a missing manager, have eleven variants. Each has key and mode, and errors of the storage also have
+/// Eleven causes, from a busy lock to a missing manager, have ten variants. Each has key and mode, and errors of the storage also have
 /// its message.
 #[tokio::test(flavor = "multi_thread")]
-async fn each_cause_has_its_own_variant() {
+async fn each_cause_has_its_own_variant_or_kind() {
     let server =
         RedisServer::with(Settings::default().line("user poor on >word ~* &* +@connection"));
     let locks = server.manager();
@@ -329,13 +329,14 @@ async fn each_cause_has_its_own_variant() {
     errors.push(without_a_manager("each-cause").await.unwrap_err());
 
     let variants: HashSet<_> = errors.iter().map(variant).collect();
-    assert_eq!(variants.len(), errors.len(), "{errors:#?}");
+    // An outage and a missing permission only differ in their kind.
+    assert_eq!(variants.len() + 1, errors.len(), "{errors:#?}");
     for error in &errors {
         let whole: &(dyn Error + Send + Sync + 'static) = error;
         let at_storage = matches!(error, LockError::Backend { .. });
         assert_eq!(whole.source().is_some(), at_storage, "{error:?}");
         let expected = if matches!(error, LockError::InvalidKey { .. }) {
-            ""
+            "(none)"
         } else if matches!(error, LockError::NotConfigured { .. }) {
             "boleto:<id>"
         } else {

@@ -116,6 +116,7 @@ fn the_core_does_not_name_redis() {
         "backend",
         "guide",
         "health",
+        "manager/durability",
         "manager/storage",
         "manager/storage_settings",
         "os",

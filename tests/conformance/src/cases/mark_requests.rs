@@ -45,7 +45,7 @@ pub async fn a_repeated_acquire_sets_one_mark_which_a_withdrawal_removes(scene: 
         let ticket = attempt(&process);
         assert!(!is_told(&process, &ticket).await);
         _ = process.withdraw(&ticket).await;
-        assert_eq!(scene.mark().await, None);
+        scene.assert_no_mark().await;
     }
     scene.end(0).await;
 }
@@ -75,7 +75,7 @@ pub async fn a_late_end_leaves_the_mark_of_the_next_attempt(scene: Scene) {
     let last = attempt(&process);
     assert!(is_told(&process, &last).await);
     end(&process, &last, AttemptEnd::Succeeded).await;
-    assert_eq!(scene.mark().await, None);
+    scene.assert_no_mark().await;
     scene.end(0).await;
 }
 
@@ -93,7 +93,7 @@ pub async fn a_late_result_is_stored_while_another_ticket_holds_the_lock(scene: 
         assert_done(&other, &waiter, b"pay \n1").await;
         end(&other, &holder, AttemptEnd::Failed).await;
         assert_done(&other, &attempt(&other), b"pay \n1").await;
-        assert_eq!(scene.mark().await, None);
+        scene.assert_no_mark().await;
         forget(&process, &late).await;
     }
     scene.end(0).await;

@@ -182,7 +182,7 @@ pub async fn refuse_runs_nothing_until_the_mark_is_gone(scene: Scene) {
         .run(async || Ok::<_, ()>(told()))
         .await;
     assert!(checked.unwrap().unwrap().value);
-    assert_eq!(scene.mark().await, None);
+    scene.assert_no_mark().await;
     let (value, replayed) = (true, true);
     assert_eq!(
         refusing(&manager).await.unwrap(),

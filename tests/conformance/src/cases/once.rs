@@ -275,7 +275,7 @@ pub async fn once_needs_a_lock_of_its_own(scene: Scene) {
             .run(|| pay(&runs))
             .await;
         assert!(
-            matches!(refused, Err(LockError::InvalidKey { .. })),
+            matches!(refused, Err(LockError::Misuse { .. })),
             "{refused:?}"
         );
     }
@@ -285,7 +285,7 @@ pub async fn once_needs_a_lock_of_its_own(scene: Scene) {
         .await;
     let nested = nested.unwrap();
     assert!(
-        matches!(nested, Err(LockError::InvalidKey { .. })),
+        matches!(nested, Err(LockError::Misuse { .. })),
         "{nested:?}"
     );
     let none = manager

@@ -112,7 +112,7 @@ pub async fn a_declined_effect_removes_only_its_own_mark(scene: Scene) {
         attempt.await.unwrap().unwrap_err();
     };
     decline().await;
-    assert_eq!(scene.mark().await, None);
+    scene.assert_no_mark().await;
     scene.time_out(&manager, DAY).await;
     decline().await;
     assert!(scene.mark().await.is_some());
@@ -124,7 +124,7 @@ pub async fn done_becomes_the_result_for_the_remaining_ttl_of_the_mark(scene: Sc
     scene.time_out(&manager, DAY / 4).await;
     let done = scene.resolve(&other, ready(Ok(Resolution::Done(7)))).await;
     assert_eq!(done, Resolved::Done);
-    assert_eq!(scene.mark().await, None);
+    scene.assert_no_mark().await;
     let ttl = scene.result().await.unwrap();
     assert!(ttl > DAY / 5 && ttl < DAY / 3, "{ttl:?}");
     assert_eq!(scene.retry(&manager).await.unwrap(), 7);

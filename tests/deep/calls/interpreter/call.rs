@@ -166,7 +166,7 @@ fn classify(error: &LockError) -> Error {
         LockError::HoldCapReached { .. } => Error::HoldCapReached,
         LockError::Lost { reason, .. } => Error::Lost(*reason),
         LockError::SelfDeadlock { .. }
-        | LockError::InvalidKey { .. }
+        | LockError::Misuse { .. }
         | LockError::PermitsDiffer { .. } => Error::CannotNest,
         other => panic!("a call returned {other:?}"),
     }
