@@ -68,12 +68,6 @@ pub(crate) fn parse(input: ParseStream<'_>) -> Result<Vec<Check>, Error> {
         .parse2(group.stream())
         .map_err(|error| wrong(error.span()))?;
     let find = |name: &Ident| {
-        if name == "shared_result" {
-            let message = "`allow(shared_result)` no longer exists; name the argument instead, as \
-                           in `ignore(user)`, which keeps the current behaviour. A replay skips \
-                           this function's own permission check, so check the user before the call";
-            return Err(Error::new(name.span(), message));
-        }
         let check = Check::ALL.into_iter().find(|check| name == check.name());
         check.ok_or_else(|| wrong(name.span()))
     };

@@ -465,7 +465,6 @@ mod tests {
                 "the name of a check: `effect_in_helper`",
             ),
             ("allow(\"literal_text\")", "the name of a check"),
-            ("allow(shared_result)", "`ignore(user)`"),
             ("ignore(bank)", "requires `once`"),
             ("fingerprint = false", "requires `once`"),
             ("once = \"1h\", fingerprint = true", "must be a template"),

@@ -1,5 +1,5 @@
 //! Each argument is in the key, in the fingerprint or in `ignore`.
-//! Mistakes: 10.
+//! Mistakes: 8.
 
 use lockruntime::{LockError, distributed_lock};
 
@@ -38,11 +38,6 @@ async fn shared(user: &str, id: u64, cents: u64) -> Result<String, LockError> {
     Ok(format!("{user} {id} {cents}"))
 }
 
-#[distributed_lock(key = "boleto:<id>", once = "24h", on_interrupted = "run", allow(shared_result))]
-async fn allowed(user: &str, id: u64) -> Result<String, LockError> {
-    Ok(format!("{user} {id}"))
-}
-
 #[distributed_lock(key = "boleto:<id>", once = "24h", on_interrupted = "run", ignore(bnak))]
 async fn misspelled(bank: &str, id: u64) -> Result<String, LockError> {
     Ok(format!("{bank} {id}"))
@@ -74,6 +69,6 @@ fn main() {
     drop((for_any_user("a", 1, 2), shared("a", 1, 2)));
     let order = || Order { id: 1, cents: 2 };
     drop((values("a", 1, None), field(&order()), as_advised("a".into(), order()), on_purpose(1, "a")));
-    drop((allowed("a", 1), misspelled("a", 1), ignored_field(&order(), 1), without_once("a", 1)));
+    drop((misspelled("a", 1), ignored_field(&order(), 1), without_once("a", 1)));
     drop((for_twenty_years(1), order().pay()));
 }
