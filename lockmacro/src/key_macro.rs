@@ -67,7 +67,8 @@ fn filled(runtime: &TokenTree, key: &Key, computed: &Computed) -> TokenStream {
         KeyPart::Text(text) => quote_spanned!(mixed=> __lockruntime_key.text(#text);),
         KeyPart::Value(value) => {
             let (name, borrowed) = (&value.name, value.borrowed());
-            quote_spanned!(mixed=> #runtime::__private::KeyValue::add_to(#borrowed, &mut __lockruntime_key, #name);)
+            let json_probe = value.json_probe();
+            quote_spanned!(mixed=> #runtime::__private::KeyValue::add_to(#borrowed, &mut __lockruntime_key, #name, #json_probe);)
         }
     });
     let bindings = computed.bindings();

@@ -20,7 +20,7 @@
 //!         "boleto:<id>",
 //!     );
 //!     let call = private::Call::text(call, "boleto:");
-//!     let call = private::KeyValue::fill(&id, call, "id");
+//!     let call = private::KeyValue::fill(&id, call, "id", 0);
 //!     let call = private::Call::mode(call, private::Mode::Queue);
 //!     let length = private::Duration::from_millis(30000u64);
 //!     let call = private::Call::lease(call, length);
@@ -45,6 +45,9 @@
 //!     ).await
 //! }
 //! ```
+//!
+//! For a parameter that isn't a primitive, the function starts with a probe, which never runs, but
+//! only compiles if that parameter holds no transaction.
 //!
 //! # The stages
 //!

@@ -11,13 +11,16 @@ pub use std::time::Duration;
 pub use std::{concat, module_path, unreachable};
 
 use std::convert::identity;
-use std::fmt::Display;
 use std::future::Future;
 use std::pin::Pin;
 
 pub use crate::attribute::Call;
 pub use crate::attribute::argument::{AsManager, OrElse};
 pub use crate::attribute::error_hint::ErrorHint;
+pub use crate::attribute::key_value::KeyValue;
+pub use crate::attribute::parameter_probe::{
+    AddWithin, BorrowAndAddWithin, MoveTheLock, Parameter, never, parameter_probes,
+};
 #[cfg(feature = "transaction")]
 pub use crate::attribute::probe::{Pointer, TypeOf, probes};
 pub use crate::attribute::refusal::{FromLockError, FromRefusal, FromSkipped, Seal};
@@ -44,36 +47,6 @@ pub use crate::transaction::{AsDatabase, Plan, TransactionOutput};
 pub use crate::within::ErrorRoute;
 #[cfg(feature = "macros")]
 pub use lockmacro::fill_key;
-
-/// The value of a placeholder in a key: any type that implements [`Display`].
-///
-/// The trait only exists so that the compiler can show a helpful error that names the value.
-#[diagnostic::on_unimplemented(
-    message = "`{Self}` can't be part of a lock key because it doesn't implement `Display`",
-    label = "a placeholder in this key has type `{Self}`",
-    note = "use one of its fields, as in `<req.id>`, implement `std::fmt::Display` for it, or \
-            compute a value: `with(id = order.id())`. For a wrapper such as `Extension<u64>` or \
-            `ReqData<u64>`, write `with(user = *user)`. For an `Option`, reject `None` first, in \
-            an extractor or an unlocked caller: with a default value, unrelated calls would share \
-            a key and its result. To lock each item of a collection, use `LockManager::lock_all`"
-)]
-pub trait KeyValue {
-    #[doc(hidden)]
-    fn fill(&self, call: Call, name: &str) -> Call;
-    #[doc(hidden)]
-    fn add_to(&self, key: &mut KeyText, name: &str);
-}
-
-#[diagnostic::do_not_recommend]
-impl<V: Display + ?Sized> KeyValue for V {
-    fn fill(&self, call: Call, name: &str) -> Call {
-        call.value(name, &self)
-    }
-
-    fn add_to(&self, key: &mut KeyText, name: &str) {
-        key.value(name, &self);
-    }
-}
 
 /// The value of `fingerprint = expression`: any type that implements `Serialize`.
 #[diagnostic::on_unimplemented(

@@ -48,7 +48,7 @@ async fn the_body_can_choose_json() {
 
 #[tokio::test]
 async fn the_or_else_of_a_lower_attribute_can_choose_json() {
-    #[distributed_lock(key = "inner")]
+    #[distributed_lock(key = "inner", allow(lower_first))]
     #[distributed_lock(key = "outer", or_else = |_| Err((StatusCode::GONE, Json("no".into()))))]
     async fn pay() -> Result<(), (StatusCode, impl IntoResponse)> {
         Ok(())

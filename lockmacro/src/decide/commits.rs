@@ -6,6 +6,7 @@ use syn::spanned::Spanned;
 use syn::{Error, FnArg, GenericArgument, Pat, PatType, PathArguments, Signature, Type};
 
 use crate::decide::combinations;
+use crate::decide::executors::is_executor;
 use crate::decide::mistake::Mistake;
 use crate::decide::validate::is_owned_transaction;
 use crate::parse::allow::Check;
@@ -30,15 +31,10 @@ pub(super) fn check(
 ) -> Vec<Error> {
     let mut errors = Vec::new();
     let parameter = transactions(&function.signature).next();
-    let stores_too_early = below
-        .iter()
-        .any(|lower| is_stored_before_commit(args, lower));
     if let Some(parameter) = parameter
-        && ends_before_commit(args)
-        // That error has the same fix.
-        && !stores_too_early
+        && must_check_parameters(args, below)
     {
-        let mistake = check_parameter(args, parameter, body.clone(), has_effect);
+        let mistake = check_parameter(args, parameter, function, body.clone(), has_effect);
         errors.extend(mistake.report(&args.allowed));
     }
     if let Some(name) = &args.transaction
@@ -69,10 +65,19 @@ fn ends_before_commit(args: &Args) -> bool {
     !args.has(Argument::Within) && !args.has(Argument::Permits)
 }
 
-/// The mistake of a function that takes a transaction without `within`.
+pub(super) fn must_check_parameters(args: &Args, below: &[Args]) -> bool {
+    // That error has the same fix.
+    let stores_too_early = below
+        .iter()
+        .any(|lower| is_stored_before_commit(args, lower));
+    ends_before_commit(args) && !stores_too_early
+}
+
+/// The mistake of a function that plainly takes a transaction without `within`.
 fn check_parameter(
     args: &Args,
     parameter: &PatType,
+    function: &Function,
     body: TokenStream,
     has_effect: bool,
 ) -> Mistake {
@@ -81,10 +86,10 @@ fn check_parameter(
         other => Ident::new("tx", other.span()),
     };
     let ty = ungrouped(&parameter.ty);
-    let is_optional = mentions(ty.to_token_stream(), &|word| word == "Option");
+    let is_generic = is_executor(ty, &function.signature.generics);
     let commits = matches!(ty, Type::Path(_)) && mentions(body, &|word| word == "commit");
-    let advise = |edit: String| advise_within(args, &edit, has_effect || is_optional);
-    let (message, exception) = if is_owned_transaction(ty) || commits {
+    let advise = |edit: String| advise_within(args, &edit, has_effect || is_indirect(ty));
+    let (message, exception) = if !is_generic && (is_owned_transaction(ty) || commits) {
         let advice = advise(format!(
             "Take `{name}` by `&mut` reference, commit it in the caller, and write `within = {name}`"
         ));
@@ -97,8 +102,13 @@ fn check_parameter(
             "this function runs all of the transaction's statements and commits it",
         )
     } else {
+        let edit = if is_generic {
+            format!("Give `{name}` your driver's transaction type, and write `within = {name}`")
+        } else {
+            format!("Write `within = {name}`")
+        };
         let advice = advise(format!(
-            "Write `within = {name}` to hold the lock until the transaction ends"
+            "{edit} to hold the lock until the transaction ends"
         ));
         let message = format!(
             "this function can run in its caller's transaction, but its lock is released before \
@@ -116,18 +126,11 @@ fn check_parameter(
 /// Completes an edit that adds `within` with the other steps that it needs to compile.
 /// `is_ruled_out` is set for a function with an effect, which needs the marks that `within` lacks.
 fn advise_within(args: &Args, edit: &str, is_ruled_out: bool) -> String {
-    if is_ruled_out {
+    if is_ruled_out || !can_have_within(args) {
         return MOVE_THE_LOCK.to_owned();
     }
-    let mut obsolete = Vec::new();
-    for (name, _) in combinations::conflicts_with_within(args) {
-        // Removing any other argument would drop a limit or a protection.
-        let just_runs = name == Argument::OnInterrupted && !args.refuses_if_interrupted;
-        if !just_runs && ![Argument::Lease, Argument::Release].contains(&name) {
-            return MOVE_THE_LOCK.to_owned();
-        }
-        obsolete.push(name.name());
-    }
+    let conflicts = combinations::conflicts_with_within(args).into_iter();
+    let obsolete: Vec<_> = conflicts.map(|(name, _)| name.name()).collect();
     let mut steps = vec![edit.to_owned()];
     if !obsolete.is_empty() {
         steps.push(format!("remove {}", listed(&obsolete, "and")));
@@ -141,6 +144,21 @@ fn advise_within(args: &Args, edit: &str, is_ruled_out: bool) -> String {
         steps.join("; "),
         MOVE_THE_LOCK.to_lowercase()
     )
+}
+
+/// Removing any but these arguments for it would drop a limit or a protection.
+pub(super) fn can_have_within(args: &Args) -> bool {
+    let mut conflicts = combinations::conflicts_with_within(args).into_iter();
+    conflicts.all(|(name, _)| {
+        let just_runs = name == Argument::OnInterrupted && !args.refuses_if_interrupted;
+        just_runs || name == Argument::Lease || name == Argument::Release
+    })
+}
+
+/// `within` doesn't take a transaction that is optional, or behind a shared pointer.
+pub(super) fn is_indirect(ty: &Type) -> bool {
+    let is_wrapper = |word: &Ident| word == "Option" || word == "Arc" || word == "Rc";
+    mentions(ty.to_token_stream(), &is_wrapper)
 }
 
 fn is_stored_before_commit(upper: &Args, lower: &Args) -> bool {
@@ -217,14 +235,17 @@ fn check_kinds(upper: &Args, lower: &Args, has_effect: bool) -> Option<Mistake> 
     ))
 }
 
-/// The parameters whose type is plainly a database's transaction, or a borrowed connection.
+/// The parameters whose type is plainly a database's transaction, a borrowed connection, or a
+/// driver's executor.
 fn transactions(signature: &Signature) -> impl Iterator<Item = &PatType> {
     signature.inputs.iter().filter_map(|input| {
         let FnArg::Typed(typed) = input else {
             return None;
         };
         let is_mutable = matches!(&*typed.pat, Pat::Ident(pattern) if pattern.mutability.is_some());
-        is_transaction(&typed.ty, is_mutable).then_some(typed)
+        let is_found =
+            is_transaction(&typed.ty, is_mutable) || is_executor(&typed.ty, &signature.generics);
+        is_found.then_some(typed)
     })
 }
 

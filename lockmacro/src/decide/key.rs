@@ -119,6 +119,14 @@ impl Value {
             .any(|field| matches!(field, Field::Call(_)))
     }
 
+    /// A literal whose inferred type rejects a JSON value, as `attribute/json_probe.rs` in
+    /// lockruntime explains. Its error points to the key.
+    pub(crate) fn json_probe(&self) -> Literal {
+        let mut probe = Literal::u8_unsuffixed(0);
+        probe.set_span(self.at);
+        probe
+    }
+
     /// `&req.id`. Compiler errors about it point to the key.
     pub(crate) fn borrowed(&self) -> TokenStream {
         // The identifier keeps its own hygiene and only gets the literal's location. With the literal's hygiene, the compiler wouldn't find it

@@ -4,6 +4,7 @@ mod cfg;
 pub(crate) mod combinations;
 mod commits;
 mod endless;
+mod executors;
 pub(crate) mod foreign_placeholders;
 mod interruptions;
 pub(crate) mod key;
@@ -15,6 +16,7 @@ mod reads;
 mod request_data;
 mod spawns;
 mod stacked_keys;
+pub(crate) mod suspects;
 mod validate;
 mod variables;
 
@@ -26,6 +28,7 @@ use self::foreign_placeholders::Role;
 use self::key::{Key, Names, values};
 use self::kind::{Kind, Refusal};
 use self::request_data::Placeholders;
+use self::suspects::Suspect;
 use self::variables::Variables;
 use crate::parse::args::Args;
 use crate::parse::signature::Function;
@@ -45,6 +48,8 @@ pub(crate) struct Plan<'a> {
     /// Code that could cost money. The function is generated all the same, so that the body finds
     /// its `guard` and `transaction`, and the compiler reports its other errors too.
     pub(crate) mistakes: Vec<Error>,
+    /// The parameters that the compiler must check for a transaction.
+    pub(crate) suspects: Vec<Suspect>,
 }
 
 /// Adds an error for everything that is wrong, and only returns a plan if it can be generated.
@@ -56,7 +61,8 @@ pub(crate) fn plan<'a>(
     let kind = Kind::of(args, function);
     let variables = Variables::read(args, function);
     let keys = validate_and_resolve(args, function, kind, &variables, errors);
-    let mut mistakes = check_body(args, function);
+    let mut suspects = Vec::new();
+    let mut mistakes = check_body(args, function, &mut suspects);
     if let Some(keys) = &keys {
         mistakes.extend(check_templates(args, function, keys, &variables));
     }
@@ -75,6 +81,7 @@ pub(crate) fn plan<'a>(
         endless: args.endless.or(is_endless.then_some(true)),
         has_own_log: matches!(kind.refusal, Refusal::Skipped) && function.returns_unit_or_option(),
         mistakes,
+        suspects,
     })
 }
 
@@ -97,7 +104,7 @@ fn validate_and_resolve(
 }
 
 /// The mistakes that show without a valid key.
-fn check_body(args: &Args, function: &Function) -> Vec<Error> {
+fn check_body(args: &Args, function: &Function, suspects: &mut Vec<Suspect>) -> Vec<Error> {
     let Some(body) = &function.body else {
         return Vec::new();
     };
@@ -111,13 +118,13 @@ fn check_body(args: &Args, function: &Function) -> Vec<Error> {
     ];
     let own = own.into_iter().flatten();
     let mut errors: Vec<Error> = own.filter_map(|it| it.report(&args.allowed)).collect();
-    errors.extend(commits::check(
-        args,
-        &below,
-        function,
-        body,
-        effect.is_some(),
-    ));
+    let has_effect = effect.is_some();
+    let uncovered = commits::check(args, &below, function, body, has_effect);
+    // Otherwise one mistake would get two errors.
+    if uncovered.is_empty() {
+        *suspects = suspects::list(args, &below, function, has_effect);
+    }
+    errors.extend(uncovered);
     // A mistake of two attributes can be allowed in either.
     let stack = below.iter().chain([args]);
     let allowed: Vec<_> = stack.flat_map(|it| it.allowed.clone()).collect();

@@ -1,7 +1,8 @@
-//! Finds stacked attributes that lock two keys of one kind, such as the accounts of a transfer.
+//! Finds stacked attributes whose order of locks can deadlock.
 //!
-//! The caller's arguments then decide the order of the locks, so opposite calls deadlock. A list
-//! doesn't, because the runtime sorts it.
+//! The lower one locks first, which is easy to misread. And with two keys of one kind, such as the
+//! accounts of a transfer, the caller's arguments decide the order, so opposite calls deadlock. A
+//! list doesn't, because the runtime sorts it.
 
 use proc_macro2::TokenTree;
 use quote::ToTokens;
@@ -55,6 +56,31 @@ pub(super) fn check(inner: &Args, outer: &[Args]) -> Option<Mistake> {
     if outer.is_empty() || !queues {
         return None;
     }
+    check_kinds(inner, outer).or_else(|| check_reading_order(inner, outer))
+}
+
+/// A stack with `once` has only one right order, which `commits.rs` checks.
+fn check_reading_order(inner: &Args, outer: &[Args]) -> Option<Mistake> {
+    if inner.has(Argument::Once) {
+        return None;
+    }
+    let lower = outer.iter().find(|args| !args.has(Argument::Once))?;
+    let (held, wanted) = (lower.keys.first()?.token(), inner.keys.first()?.token());
+    let message = format!(
+        "the lower attribute locks first, so a call holds {held} while it waits for {wanted}, and \
+         can deadlock with code that takes them in the other order. A running service keeps its \
+         order, because after a swap, old and new instances would deadlock. In new code, put the \
+         lock that must come first at the bottom"
+    );
+    Some(Mistake::unless(
+        "this order is right, or already deployed",
+        Check::LowerFirst,
+        inner.span(Argument::Key)?,
+        &message,
+    ))
+}
+
+fn check_kinds(inner: &Args, outer: &[Args]) -> Option<Mistake> {
     // A call doesn't queue for a key that it already holds.
     let held: Vec<Shape> = outer.iter().flat_map(read_shapes).collect();
     let wanted: Vec<Shape> = read_shapes(inner)
@@ -68,8 +94,8 @@ pub(super) fn check(inner: &Args, outer: &[Args]) -> Option<Mistake> {
     }
     let advice = advise(inner, &stack);
     let note = format!(
-        "these attributes lock keys of one kind in the order of the arguments, so two calls with \
-         opposite arguments can deadlock. {advice}"
+        "these attributes lock keys of one kind in the order of the arguments, the lower one \
+         first, so two calls with opposite arguments can deadlock. {advice}"
     );
     Some(Mistake::with_unsafe_edit(
         "the caller sorts the keys",
@@ -172,12 +198,23 @@ mod tests {
     }
 
     #[test]
-    fn stacks_that_cannot_deadlock_with_themselves_are_accepted() {
+    fn any_other_stack_that_queues_must_confirm_its_order() {
         for stack in [
             "'a:<x>' / 'a:{x}'",
-            "'a:<x>' / 'b:<y>'",
-            "'a:<x>:<k>' / 'a:<y>'",
+            "'a:<x>', wait = '1s' / 'b:<y>', mode = 'reject'",
+            "'a:<x>:<k>', permits = 2 / 'a:<y>'",
             "'a:<x>' / ['a:<y>', 'a:<x>']",
+            "'a:<x>', within = tx / 'b:<y>', within = tx",
+        ] {
+            let message = report(stack).unwrap();
+            assert!(message.ends_with("`allow(lower_first)`"), "{message}");
+        }
+    }
+
+    #[test]
+    fn a_stack_with_once_or_without_a_queue_is_accepted() {
+        for stack in [
+            "'a:<x>', within = tx / 'b:<y>', within = tx, once = '1h'",
             "'a:<x>', mode = 'reject' / 'a:<y>'",
             "'a:<x>', mode = 'skip' / 'a:<y>'",
             "'a:<x>', wait = '0s' / 'a:<y>'",

@@ -137,7 +137,7 @@ fn fill_keys(args: &Args, keys: &[Key]) -> TokenStream {
         for part in &key.parts {
             statements.extend(match part {
                 KeyPart::Text(text) => set(mixed!(Call::text), text),
-                KeyPart::Value(value) => fill_value(value),
+                KeyPart::Value(value) => fill_value(value, index < args.keys.len()),
             });
         }
     }
@@ -203,10 +203,16 @@ fn roots(keys: &[Key]) -> Vec<&Ident> {
     roots
 }
 
-fn fill_value(value: &Value) -> TokenStream {
+/// A fingerprint can have a JSON value, such as a request's whole body.
+fn fill_value(value: &Value, is_in_key: bool) -> TokenStream {
     let (quiet, name, borrowed) = (quiet(&value.root), &value.name, value.borrowed());
+    let json_probe = if is_in_key {
+        value.json_probe()
+    } else {
+        Literal::u8_suffixed(0)
+    };
     mixed! {
-        #quiet let __lockruntime_call = __lockruntime_private::KeyValue::fill(#borrowed, __lockruntime_call, #name);
+        #quiet let __lockruntime_call = __lockruntime_private::KeyValue::fill(#borrowed, __lockruntime_call, #name, #json_probe);
     }
 }
 

@@ -14,6 +14,7 @@ mod call;
 mod lending;
 mod output;
 mod parameter;
+mod parameter_probe;
 mod response;
 mod run;
 mod web_feature;
@@ -88,6 +89,11 @@ pub(crate) fn locked_function(mut function: Function, plan: &Plan<'_>) -> TokenS
 
     let mut inside = body.attributes.clone();
     inside.extend(plan.mistakes.iter().map(syn::Error::to_compile_error));
+    inside.extend(parameter_probe::build(
+        &plan.suspects,
+        &function.signature,
+        &runtime,
+    ));
     inside.extend(match boxed {
         Some(boxed) => boxed.around(statements),
         None => statements,

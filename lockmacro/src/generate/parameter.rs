@@ -224,18 +224,20 @@ fn inner_attributes(attributes: &mut Vec<Attribute>) -> Vec<Attribute> {
             ],
         )
     };
-    let both = |attribute: &Attribute| {
-        is(attribute, &["cfg"])
-            || (is(attribute, &["cfg_attr"])
-                && mentions(attribute.meta.to_token_stream(), &|word| word == "cfg"))
-    };
     let copies = attributes
         .iter()
         .filter(|attribute| inner(attribute))
         .cloned()
         .collect();
-    attributes.retain(|attribute| !inner(attribute) || both(attribute));
+    attributes.retain(|attribute| !inner(attribute) || is_cfg(attribute));
     copies
+}
+
+/// Whether the attribute can remove its parameter.
+pub(super) fn is_cfg(attribute: &Attribute) -> bool {
+    attribute.path().is_ident("cfg")
+        || attribute.path().is_ident("cfg_attr")
+            && mentions(attribute.meta.to_token_stream(), &|word| word == "cfg")
 }
 
 #[cfg(test)]

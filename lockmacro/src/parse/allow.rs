@@ -15,6 +15,7 @@ pub(crate) enum Check {
     EffectOfCaller,
     ExpiringMark,
     LiteralText,
+    LowerFirst,
     OnceBelow,
     ReleaseBeforeCommit,
     ResultBeforeCommit,
@@ -23,11 +24,12 @@ pub(crate) enum Check {
 }
 
 impl Check {
-    const ALL: [Self; 9] = [
+    const ALL: [Self; 10] = [
         Self::EffectInHelper,
         Self::EffectOfCaller,
         Self::ExpiringMark,
         Self::LiteralText,
+        Self::LowerFirst,
         Self::OnceBelow,
         Self::ReleaseBeforeCommit,
         Self::ResultBeforeCommit,
@@ -41,6 +43,7 @@ impl Check {
             Self::EffectOfCaller => "effect_of_caller",
             Self::ExpiringMark => "expiring_mark",
             Self::LiteralText => "literal_text",
+            Self::LowerFirst => "lower_first",
             Self::OnceBelow => "once_below",
             Self::ReleaseBeforeCommit => "release_before_commit",
             Self::ResultBeforeCommit => "result_before_commit",

@@ -3,8 +3,11 @@
 pub(crate) mod argument;
 mod call;
 pub(crate) mod error_hint;
+mod json_probe;
 #[cfg(feature = "macros")]
 mod key_macro;
+pub(crate) mod key_value;
+pub(crate) mod parameter_probe;
 #[cfg(feature = "transaction")]
 pub(crate) mod probe;
 pub(crate) mod refusal;

@@ -76,7 +76,7 @@ fn current_locks() -> LockManager {
 }
 
 // Begin key_changes.md
-#[distributed_lock(key = "slip:<id>", wait = "1m")]
+#[distributed_lock(key = "slip:<id>", wait = "1m", allow(lower_first))]
 #[distributed_lock(key = "boleto:<id>")]
 // End key_changes.md
 async fn update_with_two_attributes(id: u64, work: &Work) -> Result<(), Failure> {
@@ -96,7 +96,7 @@ async fn an_attribute_for_each_key_excludes_old_and_new_holders() {
 }
 
 // Begin key_changes.md
-#[distributed_lock(key = "scanner:v2", permits = 2, wait = "30s")]
+#[distributed_lock(key = "scanner:v2", permits = 2, wait = "30s", allow(lower_first))]
 #[distributed_lock(key = "scanner", permits = 5, wait = "30s")]
 // End key_changes.md
 async fn scan(work: &Work) -> Result<(), Failure> {
@@ -152,7 +152,7 @@ async fn other_permits_on_the_same_key_point_to_the_page() {
     );
 }
 
-#[distributed_lock(key = "boleto:<id>", wait = "1m", manager = new_locks)]
+#[distributed_lock(key = "boleto:<id>", wait = "1m", manager = new_locks, allow(lower_first))]
 #[distributed_lock(key = "boleto:<id>")]
 async fn update_on_both(new_locks: &LockManager, id: u64, work: &Work) -> Result<(), Failure> {
     work.run().await

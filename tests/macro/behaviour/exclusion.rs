@@ -219,7 +219,7 @@ fn every_way_to_call_takes_the_lock() {
     });
 }
 
-#[distributed_lock(key = "upper:<a>")]
+#[distributed_lock(key = "upper:<a>", allow(lower_first))]
 #[distributed_lock(key = "lower:<b>")]
 async fn twice_locked((a, b): (u64, u64), gate: Gate) -> Answer {
     gate.pass().await;

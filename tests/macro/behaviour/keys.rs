@@ -6,6 +6,7 @@ use std::collections::HashMap;
 use lockruntime::{LockError, LockManager, distributed_lock, key};
 use proptest::prelude::*;
 use serde::Serialize;
+use serde_json::json;
 
 fn own_key() -> Result<String, LockError> {
     Ok(lockruntime::current().unwrap().key().to_string())
@@ -155,4 +156,57 @@ async fn formatted((tenant, number): (&str, u8)) -> Result<String, LockError> {
 async fn a_computed_value_can_name_arguments_inside_a_format_string() {
     let key = LockManager::memory().scope(formatted(("ACME", 7))).await;
     assert_eq!(key.unwrap(), "order:acme-007");
+}
+
+/// 0.6.0 displayed the value itself, so the expected keys are the ones that it stored.
+#[tokio::test]
+async fn to_string_keeps_the_key_that_a_json_value_had() {
+    #[distributed_lock(key = "event:<id>", with(id = event["id"].to_string()))]
+    async fn computed(event: &serde_json::Value) -> Result<String, LockError> {
+        own_key()
+    }
+    #[distributed_lock(key = "event:<id.to_string()>")]
+    async fn called(id: &serde_json::Value) -> Result<String, LockError> {
+        own_key()
+    }
+    let locks = LockManager::memory();
+    for (id, expected) in [
+        (json!("evt_1"), r#"event:"evt_1""#),
+        (json!("urn:a%b"), r#"event:"urn%3Aa%25b""#),
+        (json!(""), r#"event:"""#),
+        (json!(7), "event:7"),
+        (json!(1.5), "event:1.5"),
+        (json!({"a": [true]}), r#"event:%7B"a"%3A[true]%7D"#),
+    ] {
+        let event = json!({"id": id});
+        assert_eq!(locks.scope(computed(&event)).await.unwrap(), expected);
+        assert_eq!(locks.scope(called(&id)).await.unwrap(), expected);
+        let key = key!("event:<id>", id = id.to_string());
+        let guard = locks.lock(&key).acquire().await.unwrap();
+        assert_eq!(guard.key().to_string(), expected);
+    }
+}
+
+#[tokio::test]
+async fn a_fingerprint_can_have_a_json_value() {
+    #[distributed_lock(key = "a", once = "1h", on_interrupted = "run", fingerprint = "<body>")]
+    async fn pay(body: serde_json::Value) -> Result<(), LockError> {
+        Ok(())
+    }
+    let locks = LockManager::memory();
+    locks.scope(pay(json!({"cents": 1}))).await.unwrap();
+    let other = locks.scope(pay(json!({"cents": 2}))).await;
+    assert!(matches!(other, Err(LockError::OtherRequest { .. })));
+}
+
+#[test]
+fn the_type_of_a_value_can_be_inferred_after_its_key() {
+    let name = |id| key!("order:<id>");
+    assert_eq!(name("7"), key!("order:<id>", id = 7));
+    let parsed = "7".parse().unwrap();
+    assert_eq!(key!("order:<id>", id = parsed), name("7"));
+    assert_eq!(7_u64.min(parsed), 7);
+    for index in 6..7 {
+        assert_eq!(key!("order:<id>", id = index + 1), name("7"));
+    }
 }

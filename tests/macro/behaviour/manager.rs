@@ -105,7 +105,7 @@ fn no_other_manager_is_needed() {
 static LOCKS: LazyLock<LockManager> = LazyLock::new(LockManager::memory);
 
 #[deny(unused_variables)]
-#[distributed_lock(key = "upper", manager = LOCKS)]
+#[distributed_lock(key = "upper", manager = LOCKS, allow(lower_first))]
 #[distributed_lock(key = "lower:<id>:{pair.0}", manager = locks)]
 async fn twice(locks: &LockManager, id: u8, pair: (u8, u8)) -> Answer {
     assert!(is_busy(&LOCKS, "upper").await);

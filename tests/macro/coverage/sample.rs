@@ -73,7 +73,7 @@ async fn stored(id: u64) -> Fee {
     Ok(Some(fee))
 }
 
-#[distributed_lock(key = "inner")]
+#[distributed_lock(key = "inner", allow(lower_first))]
 #[distributed_lock(key = "outer")]
 async fn stacked(id: u64) -> Fee {
     let mut fee = id; // compared

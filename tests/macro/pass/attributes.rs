@@ -189,7 +189,7 @@ fn instrument_on_methods() {
 
 #[test]
 fn twice() {
-    #[distributed_lock(key = "upper:<a>")]
+    #[distributed_lock(key = "upper:<a>", allow(lower_first))]
     #[distributed_lock(key = "lower:<b>")]
     async fn locked((a, b): (u64, u64)) -> Answer<u64> {
         refused("upper:1").await;

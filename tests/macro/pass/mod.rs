@@ -15,6 +15,7 @@ mod macros;
 mod modifiers;
 mod never;
 mod patterns;
+mod probes;
 mod receivers;
 mod results;
 mod shared;

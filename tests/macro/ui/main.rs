@@ -25,6 +25,7 @@ fn ui() {
         other_compilers::check_all_cases(
             &["macros"],
             r#"async-trait = "0.1"
+            serde_json = "1"
             tokio = { version = "1", features = ["macros", "rt-multi-thread"] }"#,
         );
     }

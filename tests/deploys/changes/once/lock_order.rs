@@ -21,7 +21,7 @@ async fn charge_once(bank: &Bank, id: u64) -> Result<Receipt, PayError> {
     refuse::charge_with_one_key("bill", bank, id, 990).await
 }
 
-#[distributed_lock(key = "bill:<id>", wait = "1m")]
+#[distributed_lock(key = "bill:<id>", wait = "1m", allow(lower_first))]
 #[distributed_lock(key = "boleto:<id>")]
 async fn update_with_two_attributes(id: u64) -> Result<(), LockError> {
     Ok(())

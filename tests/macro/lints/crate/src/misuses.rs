@@ -107,13 +107,13 @@ impl Unit {
 
 #[distributed_lock(key = "a", once = "1h", within = tx)]
 #[distributed_lock(key = "b")] //~ Give both attributes the same `within`
-async fn plain_lock_below(tx: &mut Open) -> Result<(), LockError> {
+async fn plain_lock_below(tx: &mut Open) -> Result<(), LockError> { //~ can run in its caller's transaction
     Ok(())
 }
 
 #[distributed_lock(key = "a")] //~ Give both attributes the same `within`
 #[distributed_lock(key = "b", within = tx)]
-#[distributed_lock(key = "c", permits = 3)]
+#[distributed_lock(key = "c", permits = 3, allow(lower_first))]
 async fn plain_lock_above(tx: &mut Open) -> Result<(), LockError> {
     Ok(())
 }
@@ -173,4 +173,16 @@ async fn once_outside_on_purpose(tx: &mut Open) -> Result<(), LockError> {
 
 async fn on_mark_within(locks: &lockruntime::LockManager, tx: &mut Open) {
     locks.lock("a").on_mark(lockruntime::OnMark::Run).acquire_within(tx).await; //~ no method named `acquire_within`
+}
+
+type Connection = Open;
+
+#[distributed_lock(key = "a")]
+async fn lent_connection(db: &mut Connection) -> Result<(), LockError> { //~ can run in its caller's transaction
+    Ok(())
+}
+
+#[distributed_lock(key = "a")]
+async fn own_connection(db: Connection) -> Result<(), LockError> {
+    Ok(())
 }

@@ -16,7 +16,7 @@ async fn literal(id: u64, user: &str, cache: &str) -> Answer {
     Ok(())
 }
 
-#[distributed_lock(key = "a:#id", allow(literal_text))]
+#[distributed_lock(key = "a:#id", allow(literal_text, lower_first))]
 #[distributed_lock(key = "b:$id", allow(literal_text))]
 async fn above(id: u64) -> Answer {
     Ok(())

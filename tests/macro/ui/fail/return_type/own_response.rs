@@ -22,7 +22,7 @@ where
     value
 }
 
-#[distributed_lock(key = "a")]
+#[distributed_lock(key = "a", allow(lower_first))]
 #[distributed_lock(key = "b")]
 async fn two_locks() -> impl Responder {
     true
