@@ -152,7 +152,7 @@ async fn one_functions_line_does_not_hide_anothers() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_wait_that_ends_or_blocks_nobody_logs_nothing() {
+async fn a_wait_that_blocks_nobody_logs_nothing() {
     #[distributed_lock(key = "job", mode = "skip")]
     async fn skipping() -> Result<(), LockError> {
         credit("quiet", 0).await
@@ -176,19 +176,51 @@ async fn a_wait_that_ends_or_blocks_nobody_logs_nothing() {
             .lock("a")
             .run(|| locks.lock("quiet:0").endless().run(async || {}))
     );
-    check!(
-        locks,
-        locks
-            .lock("a")
-            .run(|| locks.lock("quiet:0").wait(HOUR).run(async || {}))
-    );
     let after_release = async || {
         lockruntime::current().unwrap().release().await?;
         credit("quiet", 0).await
     };
     check!(locks, locks.lock("a").run(after_release));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_deadlock_that_a_wait_ends_is_logged_too() {
+    #[distributed_lock(
+        key = "stacked-life",
+        access = "write",
+        wait = "20s",
+        allow(lower_first)
+    )]
+    #[distributed_lock(key = "stacked-calls", wait = "20s")]
+    async fn purge() -> Result<(), LockError> {
+        Ok(())
+    }
+    #[distributed_lock(key = "stacked-life", access = "read", wait = "20s")]
+    async fn serve() -> Result<(), LockError> {
+        sleep(SECOND).await;
+        count_call().await
+    }
+    #[distributed_lock(key = "stacked-calls", wait = "20s")]
+    async fn count_call() -> Result<(), LockError> {
+        Ok(())
+    }
+    logs::listen();
+    let process = TestLocks::new();
+    let locks = process.manager();
+    let later = async {
+        sleep(SECOND / 2).await;
+        locks.scope(purge()).await
+    };
+    let (served, purged) = tokio::join!(locks.scope(serve()), later);
+    served.unwrap();
+    assert!(matches!(purged, Err(LockError::WaitTimedOut { .. })));
+    assert_eq!(lines_about("key=stacked-life").len(), 1);
+    assert_eq!(lines_about("key=stacked-calls").len(), 1);
+
     let bounded = TestLocks::with(|builder| builder.wait(HOUR)).unwrap();
-    check!(bounded.manager(), transfer("quiet", 1, 0));
+    let call = transfer("bounded", 1, 0);
+    let lines = wait_behind_slow_holder(bounded.manager(), "bounded", call).await;
+    assert_eq!(lines.len(), 1);
 }
 
 #[tokio::test(start_paused = true)]

@@ -81,11 +81,12 @@ impl CallSpec {
         self.sharing.is_alone() && self.once.as_deref().is_none_or(is_usual)
     }
 
-    /// Whether running work makes this call, and nothing ends or excuses a long wait.
+    /// Whether running work makes this call, and nothing excuses a long wait. A `wait` ends a
+    /// deadlock, but its timeout doesn't name the cause.
     pub(crate) fn may_deadlock(&self) -> bool {
         // A long queue is normal for a limiter, and a list of keys couldn't replace it.
         let is_limiter = matches!(self.sharing, Sharing::Permits(_));
-        self.inner && self.wait.is_none() && !self.holder.endless && !is_limiter
+        self.inner && !self.holder.endless && !is_limiter
     }
 
     /// Whether the call counts as stuck after it has waited or held its lock for `time`.

@@ -69,7 +69,8 @@ pub(super) fn possible_deadlock(wait: &NestedWait<'_>) {
         held_by = wait.held_by,
         "possible deadlock: this call has waited for at least 10 s while its caller holds another \
          lock, though the key's holder may only be slow; lock both keys in one call, with \
-         `key = […]` or `lock_all`, or give this call a `wait`"
+         `key = […]` or `lock_all`, or in the same order everywhere. A `wait` only limits how long \
+         a deadlock lasts"
     );
 }
 
