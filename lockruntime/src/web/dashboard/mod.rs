@@ -21,7 +21,10 @@ use scanner::Scanner;
 
 const PAGE: &str = concat!(
     include_str!("page.html"),
-    "<script>\n",
+    "<script>\n'use strict';\n",
+    include_str!("elements.js"),
+    include_str!("marks.js"),
+    // This one comes last, because it starts the page.
     include_str!("page.js"),
     "</script>\n</html>\n"
 );

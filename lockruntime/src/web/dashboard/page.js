@@ -4,8 +4,7 @@
 // 2. An update changes elements in place, and each element belongs to one key or one owner for its
 //    whole life. So it keeps the focus, the selection and the scrolling, and a button never comes
 //    to mean another holder.
-'use strict';
-const POLL_MS = 1000, OLD_MS = 3000, OLD_MARKS_MS = 60000, TIMEOUT_MS = 6000, MOST_MARKS = 1000, UNBROKEN_KEY = 24;
+const POLL_MS = 1000, OLD_MS = 3000, TIMEOUT_MS = 6000, UNBROKEN_KEY = 24;
 const BOUNDS = [10, 100, 1000, 10000, 60000, 600000, Infinity];
 const BOUND_NAMES = ['< 10 ms', '< 100 ms', '< 1 s', '< 10 s', '< 1 min', '< 10 min', 'longer'];
 const base = location.pathname.replace(/\/?$/, '/');
@@ -17,7 +16,6 @@ let about = {}, list = null, listedAt = null, failure = '';
 let backend = null;
 // The rows whose details are open, by key.
 const details = new Map();
-let marks = null, marksAt = null, marksAskedAt = null, marksFailure = '', isReadingMarks = false;
 let pressedAt = null;
 
 // One clock stands still while the machine sleeps, and the other can be set back.
@@ -58,112 +56,6 @@ async function request(path, limitMs, options) {
   if (response.ok && !type.includes('html')) return type.includes('json') ? JSON.parse(body) : body;
   const status = "status " + response.status + " from the page's server or a proxy";
   throw Object.assign(new Error(type.includes('plain') && body || status), { status: response.status });
-}
-
-// ---- Changing elements in place
-
-// Keys and names can contain anything, so they are only inserted as text.
-function element(name, style, ...children) {
-  const made = document.createElement(name);
-  if (style) made.className = style;
-  made.append(...children);
-  return made;
-}
-
-// The server has escaped the keys. No other text may turn its line around either.
-const clean = text => String(text).replace(/\p{Bidi_Control}/gu, '\ufffd');
-
-function set(node, text, style) {
-  if (node.textContent !== clean(text)) node.textContent = clean(text);
-  if (style !== undefined && node.className !== style) node.className = style;
-}
-
-// A narrow page has no table heads, so each cell carries the name of its column.
-function cells(...names) {
-  return names.map(name => {
-    const cell = element('td');
-    if (name) cell.dataset.name = name;
-    return cell;
-  });
-}
-
-function fill(targets, values) {
-  values.forEach(([text, style = ''], index) => set(targets[index], text, text === '–' ? style + ' empty' : style));
-}
-
-function table(style, ...titles) {
-  const head = element('thead', '', element('tr', '', ...titles.map(title => element('th', '', title))));
-  return element('table', style, head, element('tbody'));
-}
-
-// Gives `parent` one child for each item, and keeps the child that an item already has.
-function sync(parent, items, idOf, create, update) {
-  const before = parent.byId || new Map(), after = parent.byId = new Map();
-  for (const item of items) {
-    const id = idOf(item), node = before.get(id) || create(item);
-    after.set(id, node);
-    update(node, item);
-  }
-  for (const [id, node] of before) {
-    if (after.has(id)) continue;
-    // The focus must not land on another holder's button.
-    if (node.contains(document.activeElement)) parent.closest('[tabindex]')?.focus({ preventScroll: true });
-    node.remove();
-  }
-  arrange(parent, [...after.values()]);
-}
-
-// Puts `nodes` into `parent` in this order. Reading the selection or the scrolling forces a layout,
-// so that only happens before the first move, and only if the order has changed.
-function arrange(parent, nodes) {
-  const places = new Map([...parent.children].map((node, place) => [node, place]));
-  const present = nodes.filter(node => places.has(node));
-  const isBefore = (a, b) => places.get(a) < places.get(b);
-  let staying = present, restore = () => {};
-  if (present.some((node, index) => index > 0 && isBefore(node, present[index - 1]))) {
-    // A move takes a node's focus, selection and scrolling, so others move around it if they can.
-    const { anchorNode, focusNode } = getSelection();
-    const inUse = [document.activeElement, anchorNode, focusNode].map(part => present.find(node => node.contains(part)));
-    for (const fixed of [...inUse, ...present.filter(node => node.classList.contains('open'))]) {
-      const at = staying.indexOf(fixed);
-      if (at >= 0) staying = staying.filter((node, index) => isBefore(node, fixed) === index < at);
-    }
-    staying = longestInOrder(staying, isBefore);
-    const kept = new Set(staying);
-    restore = saveState(present.filter(node => !kept.has(node)));
-  }
-  let next = null;
-  for (const node of [...nodes].reverse()) {
-    if (node === staying.at(-1)) staying.pop();
-    else parent.insertBefore(node, next);
-    next = node;
-  }
-  restore();
-}
-
-// The longest subsequence of `nodes` that is in order already.
-function longestInOrder(nodes, isBefore) {
-  // `ends[n]` is the earliest node that ends such a subsequence of n + 1 nodes.
-  const ends = [], previous = new Map(), longest = [];
-  for (const node of nodes) {
-    const length = ends.findLastIndex(end => isBefore(end, node)) + 1;
-    previous.set(node, ends[length - 1]);
-    ends[length] = node;
-  }
-  for (let node = ends.at(-1); node; node = previous.get(node)) longest.push(node);
-  return longest.reverse();
-}
-
-// Returns a function that gives these nodes their focus, selection and scrolling back.
-function saveState(nodes) {
-  const isInside = part => nodes.some(node => node.contains(part));
-  const focused = document.activeElement, { anchorNode, anchorOffset, focusNode, focusOffset } = getSelection();
-  const boxes = nodes.flatMap(node => [...node.querySelectorAll('.scrolls')]).map(box => [box, box.scrollLeft, box.scrollTop]);
-  return () => {
-    if (isInside(focused)) focused.focus({ preventScroll: true });
-    if (isInside(anchorNode) || isInside(focusNode)) getSelection().setBaseAndExtent(anchorNode, anchorOffset, focusNode, focusOffset);
-    for (const [box, left, top] of boxes) box.scrollTo(left, top);
-  };
 }
 
 // A click is lost if its button moves between the press and the release.
@@ -450,69 +342,6 @@ async function pollDetails() {
   }
 }
 
-// ---- Interrupted attempts
-
-async function readMarks() {
-  if (isReadingMarks) return;
-  isReadingMarks = true;
-  renderAges();
-  const asked = marksAskedAt = now();
-  let read = null, failed = '';
-  try {
-    // The server may have to wait for its turn to scan.
-    read = await request('interrupted', TIMEOUT_MS * 50);
-    read.keys.sort((a, b) => a.expiresAt.localeCompare(b.expiresAt) || byKey(a, b));
-  } catch (error) {
-    failed = error.message;
-  }
-  // A late reply must not open a list that was closed meanwhile.
-  if (marksAskedAt !== asked) return;
-  marks = read;
-  marksAt = failed ? now() : asked;
-  marksFailure = failed;
-  isReadingMarks = false;
-  renderMarks();
-  renderAges();
-}
-
-function forgetMarks() {
-  marks = marksAskedAt = null;
-  marksFailure = '';
-  isReadingMarks = false;
-  renderMarks();
-}
-
-function closeMarks() {
-  $('read').focus();
-  forgetMarks();
-  renderAges();
-}
-
-// A line break inside `--not-done` would leave a line that starts with "done".
-function createCommand(command) {
-  return element('code', '', ...command.split(/( --[a-z-]+)/).map((part, index) =>
-    index % 2 ? element('span', '', ' ', element('span', 'option', part.slice(1))) : part));
-}
-
-function createMark(mark) {
-  const line = element('tr', '', ...cells('', 'started', 'expires', 'if it was done', "if it wasn't, and never will be"));
-  const [values, started, expires, done, notDone] = line.children;
-  values.append(element('div', 'key', mark.valuesLabel), element('div', 'key faint', mark.label));
-  fill([started, expires], [[mark.startedAt || 'unknown', 'number'], [mark.neverExpires ? 'never' : mark.expiresAt, 'number']]);
-  done.append(createCommand(mark.commands.done));
-  notDone.append(createCommand(mark.commands.notDone));
-  return line;
-}
-
-function renderMarks() {
-  const all = marks?.keys || [], shown = all.filter(readFilter()).slice(0, MOST_MARKS);
-  sync($('markrows'), shown, mark => mark.expiresAt + mark.key, createMark, () => {});
-  sync($('markgaps'), marks?.gaps || [], gap => gap, gap => element('li', '', gap), () => {});
-  $('marks').hidden = shown.length === 0;
-  set($('markselsewhere'), describeElsewhere('Interrupted attempts', marks));
-  set($('markmore'), shown.length < all.length ? shown.length + ' of ' + all.length + ' are shown; change the filter to see others.' : '');
-}
-
 // ---- Ages
 
 function renderAges() {
@@ -532,14 +361,7 @@ function renderAges() {
     if (isStale) set(shown.status, read + ': ' + (shown.failure || 'waiting for a reply'), 'bad');
     else set(shown.status, shown.readAt ? '' : 'reading…', 'faint');
   }
-  const count = marks && marks.keys.length + ' interrupted, read ' + ago(marksAt)
-    + ". An attempt that still has its lease isn't listed, even if its process has died."
-    + (marks.gaps.length ? ' The list is incomplete:' : '');
-  if (isReadingMarks) set($('markstate'), 'reading…', 'faint');
-  else if (marksFailure) set($('markstate'), 'failed to read the list ' + ago(marksAt) + ': ' + marksFailure, 'bad');
-  else set($('markstate'), count || '', marks?.gaps.length ? 'bad' : 'faint');
-  $('close').hidden = !marks && !marksFailure && !isReadingMarks;
-  $('marklist').classList.toggle('old', Boolean(marks) && since(marksAt) > OLD_MARKS_MS);
+  renderMarksAge();
 }
 
 async function repeat(poll) {
