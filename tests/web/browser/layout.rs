@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use lockruntime::LockGuard;
 use serde_json::json;
 use tests::{RedisServer, wire};
 
@@ -11,15 +12,24 @@ use super::hosts::interrupt;
 use super::rows::list_texts;
 use super::{ROW, connect, hold, open_lockctl, wait};
 
-const PHONE: u32 = 375;
+pub(super) const PHONE: u32 = 375;
 const LONG_NAME: &str = "payments::settlement::reconciliation::settle_pending_boletos";
 
-fn is_in_view(page: &mut Chromium, selector: &str) -> bool {
+pub(super) fn is_in_view(page: &mut Chromium, selector: &str) -> bool {
     let is_inside = page.evaluate(&format!(
         "{{ const box = document.querySelector({selector:?}).getBoundingClientRect();
             box.height > 0 && box.top >= 0 && box.bottom <= innerHeight && box.right <= innerWidth }}"
     ));
     is_inside == true
+}
+
+/// Makes a lock six minutes older. A holder's token is the time of its grant, in microseconds.
+fn make_older(server: &RedisServer, key: &str, guard: &LockGuard) {
+    let raw = server.raw();
+    let record: String = raw.run(&["GET", &wire::record(key)]);
+    let token = guard.fencing_token().get();
+    let older = record.replace(&token.to_string(), &(token - 360_000_000).to_string());
+    raw.run::<()>(&["SET", &wire::record(key), &older, "KEEPTTL"]);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -73,13 +83,9 @@ async fn a_lock_with_waiters_leads_the_others_in_its_state() {
     };
     let guards = join_all(keys.map(take)).await;
     let _waiter = wait(&locks, "pay::waits").await;
-    // A holder's token is the time of its grant, in microseconds.
     let raw = server.raw();
     for (key, guard) in keys.into_iter().zip(&guards) {
-        let record: String = raw.run(&["GET", &wire::record(key)]);
-        let token = guard.fencing_token().get();
-        let older = record.replace(&token.to_string(), &(token - 360_000_000).to_string());
-        raw.run::<()>(&["SET", &wire::record(key), &older, "KEEPTTL"]);
+        make_older(&server, key, guard);
     }
     let (_lockctl, mut page) = open_lockctl(&server.url());
     page.until_text("#state", "3 held, 1 waiting");
@@ -160,4 +166,27 @@ async fn a_row_with_the_outcome_of_a_release_stays_where_it_is() {
 
     page.click(&format!("{ROW} button"));
     page.until_text(".lock button", "account:0");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs Chromium; ./tests/run --rest runs it"]
+async fn a_lock_with_waiters_leads_those_that_are_only_old_but_follows_a_fault() {
+    let server = RedisServer::start();
+    let locks = connect(&server.url()).await;
+    let take = async |key| {
+        let request = locks.lock(key).lease(Duration::from_hours(1));
+        request.acquire().await.unwrap()
+    };
+    let guards = join_all(["a:1", "boleto:42", "c:1"].map(take)).await;
+    let _waiter = wait(&locks, "pay::waits").await;
+    make_older(&server, "a:1", &guards[0]);
+    let raw = server.raw();
+    raw.run::<()>(&["EXPIRE", &wire::record("c:1"), "600"]);
+    let (_lockctl, mut page) = open_lockctl(&server.url());
+    page.until_text("#locks", "held for a long time");
+    page.until_text("#locks", "not renewed");
+    assert_eq!(
+        list_texts(&mut page, ".lock button"),
+        json!(["c:1", "boleto:42", "a:1"])
+    );
 }

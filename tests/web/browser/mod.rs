@@ -1,6 +1,7 @@
 //! The dashboard in real Chromium, which `./tests/run --rest` provides.
 
 mod chromium;
+mod declaration;
 mod hosts;
 mod layout;
 mod lists;

@@ -8,6 +8,7 @@ use serde_json::{Value, json};
 use tests::{RedisServer, wire};
 
 use super::chromium::Chromium;
+use super::hosts::interrupt;
 use super::{ROW, connect, hold, open_lockctl};
 
 /// The visible text of each visible element that matches.
@@ -139,7 +140,7 @@ async fn the_filter_takes_patterns_and_no_key_looks_like_another() {
         ("voice", json!(["invoice:1", "old-invoice:1"])),
         ("?(", json!(["q?(x"])),
         ("a.b", json!([])),
-        ("a *b", json!(["'a  b'", "'a b'"])),
+        ("a *b", json!(["a  b", "a b"])),
         ("cb", json!([r"$'a\xe2\x80\xaecb'"])),
     ] {
         filter(&mut page, text);
@@ -269,14 +270,25 @@ async fn an_open_row_keeps_its_place_when_its_dead_holder_is_replaced() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs Chromium; ./tests/run --rest runs it"]
-async fn the_marks_have_a_note_while_the_server_is_undeclared() {
-    let server = RedisServer::start_durable();
+async fn a_key_with_a_quote_is_shown_as_it_is() {
+    let server = RedisServer::start();
+    let locks = connect(&server.url()).await;
+    let key = "customer:O'Brien & Co";
+    interrupt(&locks, key).await;
+    let take = async |key| locks.lock(key).acquire().await.unwrap();
+    let _guards = join_all([key, "x ", "$'x '", "'x '"].map(take)).await;
     let (_lockctl, mut page) = open_lockctl(&server.url());
-    page.until_text("#table", "No locks are held");
-    assert!(!page.text("#interrupted").contains("declared"));
-    server.raw().run::<()>(&["FLUSHALL"]);
-    page.until_text("#interrupted", "isn't declared");
-    assert_eq!(page.evaluate("$('problem').hidden"), true);
-    server.raw().declare();
-    page.until("!$('interrupted').innerText.includes('declared')");
+    page.until_text("#state", "4 held");
+    // A space at the end can't be seen, and no other key may look like its escaped form.
+    assert_eq!(
+        list_texts(&mut page, ".lock button"),
+        json!(["'x '", r"$'$\'x \''", key, "$'x '"])
+    );
+    page.click("#read");
+    page.until_text("#markstate", "1 interrupted");
+    assert_eq!(
+        list_texts(&mut page, "#markrows .key"),
+        json!(["customer | O'Brien & Co", key])
+    );
+    assert!(page.text("#markrows code").contains(r"O'\''Brien"));
 }

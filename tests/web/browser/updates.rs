@@ -8,7 +8,7 @@ use serde_json::json;
 use tests::{RedisServer, wire};
 
 use super::chromium::Chromium;
-use super::rows::list_texts;
+use super::rows::{filter, list_texts};
 use super::{connect, open_lockctl};
 
 const HOUR: Duration = Duration::from_secs(3_600);
@@ -157,4 +157,42 @@ async fn dead_holders_of_a_shared_lock_are_listed_once_they_have_gone() {
         list_texts(&mut page, "#overdue .key"),
         json!(["order:0", "order:0"])
     );
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs Chromium; ./tests/run --rest runs it"]
+async fn open_rows_keep_their_places_among_those_that_the_filter_shows() {
+    let server = RedisServer::start();
+    let locks = connect(&server.url()).await;
+    let _guards = hold_orders(&locks, 60).await;
+    let (_lockctl, mut page) = open_lockctl(&server.url());
+    page.until_text("#state", "60 held");
+    filter(&mut page, "order:5?");
+    for id in [50, 51] {
+        page.click(&format!("{} button", row(id)));
+        page.until_text(&format!("{} + .detail", row(id)), "on time");
+    }
+    let before = list_texts(&mut page, ".lock button");
+    // The closed ones now belong above the fifty rows that the filter hides.
+    for id in 50..60 {
+        let record = wire::record(&key(id));
+        server.raw().run::<()>(&["EXPIRE", &record, "600"]);
+    }
+    page.until_text("#faults", "10 not renewed");
+    assert_eq!(list_texts(&mut page, ".lock button"), before);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs Chromium; ./tests/run --rest runs it"]
+async fn the_header_counts_a_fault_that_an_open_row_keeps_at_the_end() {
+    let server = RedisServer::start();
+    let locks = connect(&server.url()).await;
+    let _guards = hold_orders(&locks, 3).await;
+    let (_lockctl, mut page) = open_lockctl(&server.url());
+    page.click(&format!("{} button", row(2)));
+    assert_eq!(page.text("#faults"), "");
+    let raw = server.raw();
+    raw.run::<()>(&["EXPIRE", &wire::record(&key(2)), "600"]);
+    raw.run::<()>(&["SET", &wire::record("foreign"), "text"]);
+    page.until_text("header", "1 not renewed, 1 broken");
 }

@@ -1,6 +1,7 @@
 //! A live web page that shows locks and queues, as an axum router.
 
 mod budget;
+mod data_loss;
 mod hosts;
 mod scanner;
 mod seen;
@@ -23,6 +24,7 @@ const PAGE: &str = concat!(
     include_str!("page.html"),
     "<script>\n'use strict';\n",
     include_str!("elements.js"),
+    include_str!("declaration.js"),
     include_str!("marks.js"),
     // This one comes last, because it starts the page.
     include_str!("page.js"),
@@ -46,6 +48,10 @@ const POLICY: &str = "default-src 'none'; script-src 'unsafe-inline'; style-src 
 /// Click a key to see its holders and its queue. Holders that stopped renewing and then vanished
 /// stay on the page for 15 minutes, but it only notices them while it is open. It doesn't show the
 /// locks of `within`.
+///
+/// If Redis loses a declaration that the page has seen, a red banner says when that happened. The
+/// interrupted attempts that you had read before then stay in the list, but **only until you reload
+/// the page, so copy their keys**.
 ///
 /// The router only answers requests for an IP address, `localhost`, or a name that you pass to
 /// [`allow_host`](Self::allow_host).

@@ -16,6 +16,8 @@ let about = {}, list = null, listedAt = null, failure = '';
 let backend = null;
 // The rows whose details are open, by key.
 const details = new Map();
+// The locks of the table's rows, in their order.
+let shownRows = [];
 let pressedAt = null;
 
 // One clock stands still while the machine sleeps, and the other can be set back.
@@ -70,6 +72,13 @@ const collator = new Intl.Collator('en', { numeric: true });
 const byKey = (a, b) => collator.compare(a.key, b.key) || (a.key < b.key ? -1 : 1);
 const nameOf = holder => holder ? holder.host + ' · ' + processOf(holder) : '–';
 
+// The server's label is quoted for a shell, but a page can show a key as it is. Only a key that could
+// look like another keeps the form `$'…'`, which the label has if a character is invisible.
+function displayKey({ key, label }) {
+  if (label.startsWith("$'")) return label;
+  return /^ | $|^\$'/.test(key) ? "$'" + key.replace(/[\\']/g, '\\$&') + "'" : key;
+}
+
 // Whether the characters of a text fit those of a pattern with `*` and `?`. This only ever returns
 // to the last star. A regular expression would return to each of them, which can take hours.
 function fitsPattern(pattern, text) {
@@ -111,13 +120,13 @@ function stateOf({ state, held, shared, waiting, waitsMs }) {
 }
 
 function createRow({ key, label, values }) {
-  const button = element('button', 'key', label);
+  const button = element('button', 'key', displayKey({ key, label }));
   const line = element('tr', 'lock', element('td', '', button),
     ...cells('', 'held for', 'lease left', 'waiters', 'holder', 'function', 'fencing token'));
   const row = element('tbody', '', line);
   line.dataset.key = key;
   // The other columns wrap first, because a key of the usual length is misread if it breaks in its id.
-  button.style.minWidth = 'calc(' + Math.min(label.length, UNBROKEN_KEY) + 'ch + .7rem)';
+  button.style.minWidth = 'calc(' + Math.min(button.textContent.length, UNBROKEN_KEY) + 'ch + .7rem)';
   button.setAttribute('aria-expanded', 'false');
   button.onclick = () => {
     const opens = row.classList.toggle('open');
@@ -157,18 +166,47 @@ function bars(place, times) {
   });
 }
 
+// Faults come first, and then locks that somebody waits for. A leader's standbys wait by design.
+function rankOf(lock) {
+  const [, style, urgency] = stateOf(lock);
+  const blocks = lock.waiting > 0 && !lock.held?.holder?.endless;
+  return [style === 'bad' ? urgency : 2, blocks ? 0 : 1, urgency, lock.waiting ? 0 : 1];
+}
+
+// An open row keeps its place in any state, and outlives its lock, because somebody is reading it.
+// `before` is the last order, and `closed` the new order of the other rows.
+function insertOpenRows(closed, before) {
+  const rows = [...closed];
+  before.forEach((lock, place) => {
+    if (details.has(lock.key)) rows.splice(place, 0, lock);
+  });
+  return rows;
+}
+
+function orderRows(locks, matches) {
+  const ranked = locks.filter(lock => !details.has(lock.key)).map(lock => ({ lock, rank: rankOf(lock) }));
+  // Each age is read at another moment, so an order by age would change with every update.
+  ranked.sort((a, b) => a.rank.map((part, index) => part - b.rank[index]).find(Boolean) || byKey(a.lock, b.lock));
+  const closed = ranked.map(({ lock }) => lock);
+  const before = shownRows.map(({ key, label, values }) =>
+    details.has(key) && locks.find(lock => lock.key === key) || { key, label, values, state: 'absent' });
+  // The reader only sees the rows that match the filter, so an open row keeps its place among those.
+  const visible = insertOpenRows(closed.filter(matches), before.filter(matches));
+  return insertOpenRows(closed, before).map(lock => matches(lock) ? visible.shift() : lock);
+}
+
+// A row with a fault can be out of view, because it is open, or the filter hides it.
+function countFaults(locks) {
+  const faulty = locks.filter(lock => stateOf(lock)[1] === 'bad');
+  const broken = faulty.filter(lock => lock.state === 'broken').length;
+  const counts = [[faulty.length - broken, 'not renewed'], [broken, 'broken']];
+  return counts.filter(([count]) => count > 0).map(count => count.join(' ')).join(', ');
+}
+
 function renderLocks() {
   const locks = list?.locks || [], held = locks.filter(lock => lock.held);
   const matches = readFilter();
-  // Each age is read at another moment, so an order by age would change with every update.
-  const rows = locks.filter(lock => !details.has(lock.key))
-    .sort((a, b) => stateOf(a)[2] - stateOf(b)[2] || (b.waiting > 0) - (a.waiting > 0) || byKey(a, b));
-  // An open row keeps its place in any state, and outlives its lock, because somebody is reading it.
-  [...$('locks').byId?.keys() || []].forEach((key, place) => {
-    if (!details.has(key)) return;
-    const { label, values } = details.get(key);
-    rows.splice(place, 0, locks.find(lock => lock.key === key) || { key, label, values, state: 'absent' });
-  });
+  const rows = shownRows = orderRows(locks, matches);
   sync($('locks'), rows, lock => lock.key, createRow, (row, lock) => {
     row.hidden = !matches(lock);
     updateRow(row, lock);
@@ -177,7 +215,8 @@ function renderLocks() {
   set($('none'), !list ? 'Unknown: the locks have not been read yet.' : rows.length ? 'No lock matches this filter.'
     : list.gaps.length ? 'Unknown: the list is incomplete.' : 'No locks are held, and no calls are waiting.');
   set($('elsewhere'), describeElsewhere('Locks', list));
-  set($('undeclared'), list?.declarationNote || '');
+  renderDeclaration();
+  set($('faults'), countFaults(locks));
   const waiting = locks.reduce((sum, lock) => sum + lock.waiting, 0), waits = locks.flatMap(lock => lock.waitsMs);
   if (list) set($('state'), (list.gaps.length ? 'at least ' : '') + held.length + ' held, ' + waiting + ' waiting');
   else if (failure) set($('state'), 'unknown');
@@ -196,7 +235,7 @@ function describeElsewhere(what, read) {
 function renderGone(matches) {
   const overdue = (list?.overdue || []).filter(matches).sort((a, b) => b.lastSeen.localeCompare(a.lastSeen) || byKey(a, b));
   const describe = gone => clean(' · ' + nameOf(gone.holder) + ' · last seen ' + gone.lastSeen);
-  const create = gone => element('li', '', element('span', 'key', gone.label), describe(gone));
+  const create = gone => element('li', '', element('span', 'key', displayKey(gone)), describe(gone));
   $('overduecard').hidden = overdue.length === 0;
   set($('overduecount'), overdue.length);
   sync($('overdue'), overdue, gone => gone.key + gone.owner + gone.lastSeen, create, () => {});
@@ -213,7 +252,8 @@ function forgetOtherSystem(update) {
     || (update.backend && backend && update.backend !== backend);
   backend = update.backend || backend;
   if (!about.app || !isOther) return;
-  list = listedAt = null;
+  list = listedAt = declaredAt = null;
+  lostMarks.clear();
   details.clear();
   set($('state'), 'unknown');
   renderLocks();
@@ -234,6 +274,7 @@ async function pollLocks() {
     if (update.list) {
       list = update.list;
       listedAt = asked.map(clock => clock - update.ageMs);
+      if (list.declaration.note) keepLostMarks(listedAt);
     }
   } catch (error) {
     failure = error.message;
@@ -318,7 +359,7 @@ async function readDetails(shown) {
 }
 
 async function release(shown, held, name) {
-  const question = 'Take ' + shown.label + ' from ' + clean(name) + ', which has held it since ' + held.since + '?\n\n'
+  const question = 'Take ' + displayKey(shown) + ' from ' + clean(name) + ', which has held it since ' + held.since + '?\n\n'
     + 'The first waiter gets the lock, and may be a retry of the same work. If the holder is alive, it runs until its next renewal.';
   if (!confirm(question)) return;
   set(shown.outcome, 'Releasing from ' + name + '…', 'outcome');
@@ -353,7 +394,7 @@ function renderAges() {
   set($('age'), list ? 'read ' + ago(listedAt) : '');
   set($('problem'), problem);
   $('problem').hidden = !problem;
-  for (const part of document.querySelectorAll('#table, #state, #watch, .chart')) part.classList.toggle('old', isOld);
+  for (const part of document.querySelectorAll('#table, #state, #faults, #loss, #undeclared, #watch, .chart')) part.classList.toggle('old', isOld);
   for (const shown of details.values()) {
     const isStale = Boolean(shown.failure) || (shown.readAt && since(shown.readAt) > OLD_MS);
     const read = shown.readAt ? 'These details were read ' + ago(shown.readAt) : "The details can't be read";

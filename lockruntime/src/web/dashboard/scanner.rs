@@ -14,7 +14,9 @@ use tokio::sync::{Mutex, OwnedMutexGuard, watch};
 use tokio::task::JoinHandle;
 
 use super::budget::Budget;
+use super::data_loss::DeclarationWatch;
 use super::seen::Seen;
+use crate::backend::declaration::DeclarationRequest;
 use crate::manager::LockManager;
 use crate::os::clock::{self, Moment};
 use crate::report::{self, Advice, LockList, explain, word};
@@ -38,6 +40,7 @@ pub(super) struct Scanner {
 struct LockScans {
     budget: Budget,
     seen: Seen,
+    declaration: DeclarationWatch,
     last_ended: Option<Moment>,
     /// When other systems were last searched for locks, and which had some.
     elsewhere: Option<(Moment, Vec<String>)>,
@@ -136,9 +139,12 @@ impl Scanner {
         let advice = Advice::new(String::new(), self.locks.system());
         let list = match read {
             Ok(list) => {
+                // This comes after the scan, so that a loss during the scan counts too.
+                let is_undeclared = self.locks.find_declaration_note().await.is_some();
                 let mut described = report::interrupted(&list, &advice);
                 if let Some(fields) = described.as_object_mut() {
                     fields.insert("elsewhere".to_owned(), json!(elsewhere));
+                    fields.insert("undeclared".to_owned(), json!(is_undeclared));
                 }
                 Ok(Arc::new(described))
             }
@@ -163,10 +169,16 @@ impl Scanner {
             Ok(list) => self.find_locks_elsewhere(list, &mut scans).await,
             Err(_) => Vec::new(),
         };
-        let note = match &read {
-            Ok(_) => self.locks.find_declaration_note().await,
-            Err(_) => None,
-        };
+        // A failed request says nothing about the declaration, so the last answer stays.
+        if read.is_ok()
+            && let Ok(Some(state)) = self
+                .locks
+                .request_declaration(DeclarationRequest::Read)
+                .await
+        {
+            let now = report::date(clock::now());
+            scans.declaration.record(state.note, now);
+        }
         let now = clock::now();
         scans.last_ended = Some(now);
         // An incomplete scan has waited for a server that is down, whose locks haven't ended.
@@ -185,7 +197,7 @@ impl Scanner {
                 let unbroken_since = scans.seen.watched_since(now);
                 fields.insert("unbrokenSince".to_owned(), json!(unbroken_since));
                 fields.insert("elsewhere".to_owned(), json!(elsewhere));
-                fields.insert("declarationNote".to_owned(), json!(note));
+                fields.insert("declaration".to_owned(), scans.declaration.to_json());
             }
             described
         });

@@ -106,7 +106,7 @@ impl Seen {
     }
 }
 
-fn format_date(date: SystemTime) -> String {
+pub(super) fn format_date(date: SystemTime) -> String {
     humantime::format_rfc3339_seconds(date).to_string()
 }
 
