@@ -15,6 +15,7 @@ pub(crate) enum Check {
     EffectOfCaller,
     ExpiringMark,
     LiteralText,
+    LowerFirst,
     OnceBelow,
     ReleaseBeforeCommit,
     ResultBeforeCommit,
@@ -23,11 +24,12 @@ pub(crate) enum Check {
 }
 
 impl Check {
-    const ALL: [Self; 9] = [
+    const ALL: [Self; 10] = [
         Self::EffectInHelper,
         Self::EffectOfCaller,
         Self::ExpiringMark,
         Self::LiteralText,
+        Self::LowerFirst,
         Self::OnceBelow,
         Self::ReleaseBeforeCommit,
         Self::ResultBeforeCommit,
@@ -41,6 +43,7 @@ impl Check {
             Self::EffectOfCaller => "effect_of_caller",
             Self::ExpiringMark => "expiring_mark",
             Self::LiteralText => "literal_text",
+            Self::LowerFirst => "lower_first",
             Self::OnceBelow => "once_below",
             Self::ReleaseBeforeCommit => "release_before_commit",
             Self::ResultBeforeCommit => "result_before_commit",
@@ -68,12 +71,6 @@ pub(crate) fn parse(input: ParseStream<'_>) -> Result<Vec<Check>, Error> {
         .parse2(group.stream())
         .map_err(|error| wrong(error.span()))?;
     let find = |name: &Ident| {
-        if name == "shared_result" {
-            let message = "`allow(shared_result)` no longer exists; name the argument instead, as \
-                           in `ignore(user)`, which keeps the current behaviour. A replay skips \
-                           this function's own permission check, so check the user before the call";
-            return Err(Error::new(name.span(), message));
-        }
         let check = Check::ALL.into_iter().find(|check| name == check.name());
         check.ok_or_else(|| wrong(name.span()))
     };

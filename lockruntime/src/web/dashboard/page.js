@@ -4,8 +4,7 @@
 // 2. An update changes elements in place, and each element belongs to one key or one owner for its
 //    whole life. So it keeps the focus, the selection and the scrolling, and a button never comes
 //    to mean another holder.
-'use strict';
-const POLL_MS = 1000, OLD_MS = 3000, OLD_MARKS_MS = 60000, TIMEOUT_MS = 6000, MOST_MARKS = 1000, UNBROKEN_KEY = 24;
+const POLL_MS = 1000, OLD_MS = 3000, TIMEOUT_MS = 6000, UNBROKEN_KEY = 24;
 const BOUNDS = [10, 100, 1000, 10000, 60000, 600000, Infinity];
 const BOUND_NAMES = ['< 10 ms', '< 100 ms', '< 1 s', '< 10 s', '< 1 min', '< 10 min', 'longer'];
 const base = location.pathname.replace(/\/?$/, '/');
@@ -17,7 +16,8 @@ let about = {}, list = null, listedAt = null, failure = '';
 let backend = null;
 // The rows whose details are open, by key.
 const details = new Map();
-let marks = null, marksAt = null, marksAskedAt = null, marksFailure = '', isReadingMarks = false;
+// The locks of the table's rows, in their order.
+let shownRows = [];
 let pressedAt = null;
 
 // One clock stands still while the machine sleeps, and the other can be set back.
@@ -60,112 +60,6 @@ async function request(path, limitMs, options) {
   throw Object.assign(new Error(type.includes('plain') && body || status), { status: response.status });
 }
 
-// ---- Changing elements in place
-
-// Keys and names can contain anything, so they are only inserted as text.
-function element(name, style, ...children) {
-  const made = document.createElement(name);
-  if (style) made.className = style;
-  made.append(...children);
-  return made;
-}
-
-// The server has escaped the keys. No other text may turn its line around either.
-const clean = text => String(text).replace(/\p{Bidi_Control}/gu, '\ufffd');
-
-function set(node, text, style) {
-  if (node.textContent !== clean(text)) node.textContent = clean(text);
-  if (style !== undefined && node.className !== style) node.className = style;
-}
-
-// A narrow page has no table heads, so each cell carries the name of its column.
-function cells(...names) {
-  return names.map(name => {
-    const cell = element('td');
-    if (name) cell.dataset.name = name;
-    return cell;
-  });
-}
-
-function fill(targets, values) {
-  values.forEach(([text, style = ''], index) => set(targets[index], text, text === '–' ? style + ' empty' : style));
-}
-
-function table(style, ...titles) {
-  const head = element('thead', '', element('tr', '', ...titles.map(title => element('th', '', title))));
-  return element('table', style, head, element('tbody'));
-}
-
-// Gives `parent` one child for each item, and keeps the child that an item already has.
-function sync(parent, items, idOf, create, update) {
-  const before = parent.byId || new Map(), after = parent.byId = new Map();
-  for (const item of items) {
-    const id = idOf(item), node = before.get(id) || create(item);
-    after.set(id, node);
-    update(node, item);
-  }
-  for (const [id, node] of before) {
-    if (after.has(id)) continue;
-    // The focus must not land on another holder's button.
-    if (node.contains(document.activeElement)) parent.closest('[tabindex]')?.focus({ preventScroll: true });
-    node.remove();
-  }
-  arrange(parent, [...after.values()]);
-}
-
-// Puts `nodes` into `parent` in this order. Reading the selection or the scrolling forces a layout,
-// so that only happens before the first move, and only if the order has changed.
-function arrange(parent, nodes) {
-  const places = new Map([...parent.children].map((node, place) => [node, place]));
-  const present = nodes.filter(node => places.has(node));
-  const isBefore = (a, b) => places.get(a) < places.get(b);
-  let staying = present, restore = () => {};
-  if (present.some((node, index) => index > 0 && isBefore(node, present[index - 1]))) {
-    // A move takes a node's focus, selection and scrolling, so others move around it if they can.
-    const { anchorNode, focusNode } = getSelection();
-    const inUse = [document.activeElement, anchorNode, focusNode].map(part => present.find(node => node.contains(part)));
-    for (const fixed of [...inUse, ...present.filter(node => node.classList.contains('open'))]) {
-      const at = staying.indexOf(fixed);
-      if (at >= 0) staying = staying.filter((node, index) => isBefore(node, fixed) === index < at);
-    }
-    staying = longestInOrder(staying, isBefore);
-    const kept = new Set(staying);
-    restore = saveState(present.filter(node => !kept.has(node)));
-  }
-  let next = null;
-  for (const node of [...nodes].reverse()) {
-    if (node === staying.at(-1)) staying.pop();
-    else parent.insertBefore(node, next);
-    next = node;
-  }
-  restore();
-}
-
-// The longest subsequence of `nodes` that is in order already.
-function longestInOrder(nodes, isBefore) {
-  // `ends[n]` is the earliest node that ends such a subsequence of n + 1 nodes.
-  const ends = [], previous = new Map(), longest = [];
-  for (const node of nodes) {
-    const length = ends.findLastIndex(end => isBefore(end, node)) + 1;
-    previous.set(node, ends[length - 1]);
-    ends[length] = node;
-  }
-  for (let node = ends.at(-1); node; node = previous.get(node)) longest.push(node);
-  return longest.reverse();
-}
-
-// Returns a function that gives these nodes their focus, selection and scrolling back.
-function saveState(nodes) {
-  const isInside = part => nodes.some(node => node.contains(part));
-  const focused = document.activeElement, { anchorNode, anchorOffset, focusNode, focusOffset } = getSelection();
-  const boxes = nodes.flatMap(node => [...node.querySelectorAll('.scrolls')]).map(box => [box, box.scrollLeft, box.scrollTop]);
-  return () => {
-    if (isInside(focused)) focused.focus({ preventScroll: true });
-    if (isInside(anchorNode) || isInside(focusNode)) getSelection().setBaseAndExtent(anchorNode, anchorOffset, focusNode, focusOffset);
-    for (const [box, left, top] of boxes) box.scrollTo(left, top);
-  };
-}
-
 // A click is lost if its button moves between the press and the release.
 async function untilUnpressed() {
   while (pressedAt && since(pressedAt) < 2000) await sleep(50);
@@ -177,6 +71,13 @@ const processOf = holder => (holder.process || '?') + ' (' + holder.pid + ')';
 const collator = new Intl.Collator('en', { numeric: true });
 const byKey = (a, b) => collator.compare(a.key, b.key) || (a.key < b.key ? -1 : 1);
 const nameOf = holder => holder ? holder.host + ' · ' + processOf(holder) : '–';
+
+// The server's label is quoted for a shell, but a page can show a key as it is. Only a key that could
+// look like another keeps the form `$'…'`, which the label has if a character is invisible.
+function displayKey({ key, label }) {
+  if (label.startsWith("$'")) return label;
+  return /^ | $|^\$'/.test(key) ? "$'" + key.replace(/[\\']/g, '\\$&') + "'" : key;
+}
 
 // Whether the characters of a text fit those of a pattern with `*` and `?`. This only ever returns
 // to the last star. A regular expression would return to each of them, which can take hours.
@@ -219,13 +120,13 @@ function stateOf({ state, held, shared, waiting, waitsMs }) {
 }
 
 function createRow({ key, label, values }) {
-  const button = element('button', 'key', label);
+  const button = element('button', 'key', displayKey({ key, label }));
   const line = element('tr', 'lock', element('td', '', button),
     ...cells('', 'held for', 'lease left', 'waiters', 'holder', 'function', 'fencing token'));
   const row = element('tbody', '', line);
   line.dataset.key = key;
   // The other columns wrap first, because a key of the usual length is misread if it breaks in its id.
-  button.style.minWidth = 'calc(' + Math.min(label.length, UNBROKEN_KEY) + 'ch + .7rem)';
+  button.style.minWidth = 'calc(' + Math.min(button.textContent.length, UNBROKEN_KEY) + 'ch + .7rem)';
   button.setAttribute('aria-expanded', 'false');
   button.onclick = () => {
     const opens = row.classList.toggle('open');
@@ -265,18 +166,47 @@ function bars(place, times) {
   });
 }
 
+// Faults come first, and then locks that somebody waits for. A leader's standbys wait by design.
+function rankOf(lock) {
+  const [, style, urgency] = stateOf(lock);
+  const blocks = lock.waiting > 0 && !lock.held?.holder?.endless;
+  return [style === 'bad' ? urgency : 2, blocks ? 0 : 1, urgency, lock.waiting ? 0 : 1];
+}
+
+// An open row keeps its place in any state, and outlives its lock, because somebody is reading it.
+// `before` is the last order, and `closed` the new order of the other rows.
+function insertOpenRows(closed, before) {
+  const rows = [...closed];
+  before.forEach((lock, place) => {
+    if (details.has(lock.key)) rows.splice(place, 0, lock);
+  });
+  return rows;
+}
+
+function orderRows(locks, matches) {
+  const ranked = locks.filter(lock => !details.has(lock.key)).map(lock => ({ lock, rank: rankOf(lock) }));
+  // Each age is read at another moment, so an order by age would change with every update.
+  ranked.sort((a, b) => a.rank.map((part, index) => part - b.rank[index]).find(Boolean) || byKey(a.lock, b.lock));
+  const closed = ranked.map(({ lock }) => lock);
+  const before = shownRows.map(({ key, label, values }) =>
+    details.has(key) && locks.find(lock => lock.key === key) || { key, label, values, state: 'absent' });
+  // The reader only sees the rows that match the filter, so an open row keeps its place among those.
+  const visible = insertOpenRows(closed.filter(matches), before.filter(matches));
+  return insertOpenRows(closed, before).map(lock => matches(lock) ? visible.shift() : lock);
+}
+
+// A row with a fault can be out of view, because it is open, or the filter hides it.
+function countFaults(locks) {
+  const faulty = locks.filter(lock => stateOf(lock)[1] === 'bad');
+  const broken = faulty.filter(lock => lock.state === 'broken').length;
+  const counts = [[faulty.length - broken, 'not renewed'], [broken, 'broken']];
+  return counts.filter(([count]) => count > 0).map(count => count.join(' ')).join(', ');
+}
+
 function renderLocks() {
   const locks = list?.locks || [], held = locks.filter(lock => lock.held);
   const matches = readFilter();
-  // Each age is read at another moment, so an order by age would change with every update.
-  const rows = locks.filter(lock => !details.has(lock.key))
-    .sort((a, b) => stateOf(a)[2] - stateOf(b)[2] || (b.waiting > 0) - (a.waiting > 0) || byKey(a, b));
-  // An open row keeps its place in any state, and outlives its lock, because somebody is reading it.
-  [...$('locks').byId?.keys() || []].forEach((key, place) => {
-    if (!details.has(key)) return;
-    const { label, values } = details.get(key);
-    rows.splice(place, 0, locks.find(lock => lock.key === key) || { key, label, values, state: 'absent' });
-  });
+  const rows = shownRows = orderRows(locks, matches);
   sync($('locks'), rows, lock => lock.key, createRow, (row, lock) => {
     row.hidden = !matches(lock);
     updateRow(row, lock);
@@ -285,7 +215,8 @@ function renderLocks() {
   set($('none'), !list ? 'Unknown: the locks have not been read yet.' : rows.length ? 'No lock matches this filter.'
     : list.gaps.length ? 'Unknown: the list is incomplete.' : 'No locks are held, and no calls are waiting.');
   set($('elsewhere'), describeElsewhere('Locks', list));
-  set($('undeclared'), list?.declarationNote || '');
+  renderDeclaration();
+  set($('faults'), countFaults(locks));
   const waiting = locks.reduce((sum, lock) => sum + lock.waiting, 0), waits = locks.flatMap(lock => lock.waitsMs);
   if (list) set($('state'), (list.gaps.length ? 'at least ' : '') + held.length + ' held, ' + waiting + ' waiting');
   else if (failure) set($('state'), 'unknown');
@@ -304,7 +235,7 @@ function describeElsewhere(what, read) {
 function renderGone(matches) {
   const overdue = (list?.overdue || []).filter(matches).sort((a, b) => b.lastSeen.localeCompare(a.lastSeen) || byKey(a, b));
   const describe = gone => clean(' · ' + nameOf(gone.holder) + ' · last seen ' + gone.lastSeen);
-  const create = gone => element('li', '', element('span', 'key', gone.label), describe(gone));
+  const create = gone => element('li', '', element('span', 'key', displayKey(gone)), describe(gone));
   $('overduecard').hidden = overdue.length === 0;
   set($('overduecount'), overdue.length);
   sync($('overdue'), overdue, gone => gone.key + gone.owner + gone.lastSeen, create, () => {});
@@ -321,7 +252,8 @@ function forgetOtherSystem(update) {
     || (update.backend && backend && update.backend !== backend);
   backend = update.backend || backend;
   if (!about.app || !isOther) return;
-  list = listedAt = null;
+  list = listedAt = declaredAt = null;
+  lostMarks.clear();
   details.clear();
   set($('state'), 'unknown');
   renderLocks();
@@ -342,6 +274,7 @@ async function pollLocks() {
     if (update.list) {
       list = update.list;
       listedAt = asked.map(clock => clock - update.ageMs);
+      if (list.declaration.note) keepLostMarks(listedAt);
     }
   } catch (error) {
     failure = error.message;
@@ -426,7 +359,7 @@ async function readDetails(shown) {
 }
 
 async function release(shown, held, name) {
-  const question = 'Take ' + shown.label + ' from ' + clean(name) + ', which has held it since ' + held.since + '?\n\n'
+  const question = 'Take ' + displayKey(shown) + ' from ' + clean(name) + ', which has held it since ' + held.since + '?\n\n'
     + 'The first waiter gets the lock, and may be a retry of the same work. If the holder is alive, it runs until its next renewal.';
   if (!confirm(question)) return;
   set(shown.outcome, 'Releasing from ' + name + '…', 'outcome');
@@ -450,69 +383,6 @@ async function pollDetails() {
   }
 }
 
-// ---- Interrupted attempts
-
-async function readMarks() {
-  if (isReadingMarks) return;
-  isReadingMarks = true;
-  renderAges();
-  const asked = marksAskedAt = now();
-  let read = null, failed = '';
-  try {
-    // The server may have to wait for its turn to scan.
-    read = await request('interrupted', TIMEOUT_MS * 50);
-    read.keys.sort((a, b) => a.expiresAt.localeCompare(b.expiresAt) || byKey(a, b));
-  } catch (error) {
-    failed = error.message;
-  }
-  // A late reply must not open a list that was closed meanwhile.
-  if (marksAskedAt !== asked) return;
-  marks = read;
-  marksAt = failed ? now() : asked;
-  marksFailure = failed;
-  isReadingMarks = false;
-  renderMarks();
-  renderAges();
-}
-
-function forgetMarks() {
-  marks = marksAskedAt = null;
-  marksFailure = '';
-  isReadingMarks = false;
-  renderMarks();
-}
-
-function closeMarks() {
-  $('read').focus();
-  forgetMarks();
-  renderAges();
-}
-
-// A line break inside `--not-done` would leave a line that starts with "done".
-function createCommand(command) {
-  return element('code', '', ...command.split(/( --[a-z-]+)/).map((part, index) =>
-    index % 2 ? element('span', '', ' ', element('span', 'option', part.slice(1))) : part));
-}
-
-function createMark(mark) {
-  const line = element('tr', '', ...cells('', 'started', 'expires', 'if it was done', "if it wasn't, and never will be"));
-  const [values, started, expires, done, notDone] = line.children;
-  values.append(element('div', 'key', mark.valuesLabel), element('div', 'key faint', mark.label));
-  fill([started, expires], [[mark.startedAt || 'unknown', 'number'], [mark.neverExpires ? 'never' : mark.expiresAt, 'number']]);
-  done.append(createCommand(mark.commands.done));
-  notDone.append(createCommand(mark.commands.notDone));
-  return line;
-}
-
-function renderMarks() {
-  const all = marks?.keys || [], shown = all.filter(readFilter()).slice(0, MOST_MARKS);
-  sync($('markrows'), shown, mark => mark.expiresAt + mark.key, createMark, () => {});
-  sync($('markgaps'), marks?.gaps || [], gap => gap, gap => element('li', '', gap), () => {});
-  $('marks').hidden = shown.length === 0;
-  set($('markselsewhere'), describeElsewhere('Interrupted attempts', marks));
-  set($('markmore'), shown.length < all.length ? shown.length + ' of ' + all.length + ' are shown; change the filter to see others.' : '');
-}
-
 // ---- Ages
 
 function renderAges() {
@@ -524,7 +394,7 @@ function renderAges() {
   set($('age'), list ? 'read ' + ago(listedAt) : '');
   set($('problem'), problem);
   $('problem').hidden = !problem;
-  for (const part of document.querySelectorAll('#table, #state, #watch, .chart')) part.classList.toggle('old', isOld);
+  for (const part of document.querySelectorAll('#table, #state, #faults, #loss, #undeclared, #watch, .chart')) part.classList.toggle('old', isOld);
   for (const shown of details.values()) {
     const isStale = Boolean(shown.failure) || (shown.readAt && since(shown.readAt) > OLD_MS);
     const read = shown.readAt ? 'These details were read ' + ago(shown.readAt) : "The details can't be read";
@@ -532,14 +402,7 @@ function renderAges() {
     if (isStale) set(shown.status, read + ': ' + (shown.failure || 'waiting for a reply'), 'bad');
     else set(shown.status, shown.readAt ? '' : 'reading…', 'faint');
   }
-  const count = marks && marks.keys.length + ' interrupted, read ' + ago(marksAt)
-    + ". An attempt that still has its lease isn't listed, even if its process has died."
-    + (marks.gaps.length ? ' The list is incomplete:' : '');
-  if (isReadingMarks) set($('markstate'), 'reading…', 'faint');
-  else if (marksFailure) set($('markstate'), 'failed to read the list ' + ago(marksAt) + ': ' + marksFailure, 'bad');
-  else set($('markstate'), count || '', marks?.gaps.length ? 'bad' : 'faint');
-  $('close').hidden = !marks && !marksFailure && !isReadingMarks;
-  $('marklist').classList.toggle('old', Boolean(marks) && since(marksAt) > OLD_MARKS_MS);
+  renderMarksAge();
 }
 
 async function repeat(poll) {
