@@ -422,6 +422,13 @@ pub trait Backend: fmt::Debug + Send + Sync + 'static {
         Box::pin(std::future::ready(Err(unsupported("listing results"))))
     }
 
+    /// Says what each host of the URL is to the primary in use. A check is `Bad` if its host has
+    /// replaced that primary. Only for backends of this crate.
+    #[doc(hidden)]
+    fn check_hosts(&self) -> BoxFuture<Result<Vec<Check>, BackendError>> {
+        Box::pin(std::future::ready(Ok(Vec::new())))
+    }
+
     /// Reads all results. This must be read-only. Only for backends of this crate.
     #[doc(hidden)]
     fn export_results(&self, export: Export) -> BoxFuture<Result<Exported, BackendError>> {

@@ -118,6 +118,10 @@ macro_rules! forward {
             (**self).describe_servers()
         }
 
+        fn check_hosts(&self) -> BoxFuture<Result<Vec<super::Check>, BackendError>> {
+            (**self).check_hosts()
+        }
+
         fn check_data_loss(&self) -> BoxFuture<Result<(), BackendError>> {
             (**self).check_data_loss()
         }

@@ -337,6 +337,12 @@ impl LockManager {
             .await
     }
 
+    /// What each host of the URL is to the primary in use, if the backend has such hosts.
+    #[cfg(feature = "cli")]
+    pub(crate) async fn check_hosts(&self) -> Result<Vec<crate::backend::Check>, BackendError> {
+        self.watchdog().call(|backend| backend.check_hosts()).await
+    }
+
     /// Reads or changes the server's declaration. `None` if this backend needs none.
     #[cfg(any(feature = "cli", feature = "dashboard"))]
     pub(crate) async fn request_declaration(

@@ -44,12 +44,24 @@ impl PostgresServer {
     /// Starts a server with [`ROLE`] and [`DATABASE`]. Settings look like `fsync=on`.
     #[must_use]
     pub fn start(settings: &[&str]) -> Self {
-        let server = Self::empty(settings);
-        server
-            .sql("postgres")
+        Self::empty(settings).with_role_and_database()
+    }
+
+    /// Starts such a server with a system identifier of its own. All others of a process share
+    /// theirs, because they are copies of one `initdb`.
+    #[must_use]
+    pub fn start_unrelated() -> Self {
+        let mut server = Self::empty(&[]);
+        server.replace_data("initdb", "-U postgres -A trust -E UTF8 --locale=C");
+        server.restart();
+        server.with_role_and_database()
+    }
+
+    fn with_role_and_database(self) -> Self {
+        self.sql("postgres")
             .run(&format!("CREATE ROLE {ROLE} LOGIN"));
-        server.create(DATABASE);
-        server
+        self.create(DATABASE);
+        self
     }
 
     fn empty(settings: &[&str]) -> Self {
@@ -214,24 +226,26 @@ impl PostgresServer {
 
     /// Stops, and replaces its data with a backup of `primary`.
     pub fn copy_data(&mut self, primary: &Self) {
-        self.crash();
-        std::fs::remove_dir_all(self.folder().join("data")).expect("the folder is ours");
         let arguments = format!(
-            "-D data -R -c fast --no-sync --no-manifest -h 127.0.0.1 -U postgres -p {}",
+            "-R -c fast --no-manifest -h 127.0.0.1 -U postgres -p {}",
             primary.port()
         );
-        let program =
-            servers::program("pg_basebackup", "postgresql").expect("it comes with the server");
-        let copied = self
-            .server
-            .command(program)
-            .args(arguments.split(' '))
-            .output();
-        let copied = copied.expect("it comes with the server");
+        self.replace_data("pg_basebackup", &arguments);
+    }
+
+    /// Stops, and lets this program of PostgreSQL create the folder `data` anew.
+    fn replace_data(&mut self, program: &str, arguments: &str) {
+        self.crash();
+        std::fs::remove_dir_all(self.folder().join("data")).expect("the folder is ours");
+        let program = servers::program(program, "postgresql").expect("it comes with the server");
+        let mut command = self.server.command(program);
+        command.args(["-D", "data", "--no-sync"]);
+        let output = command.args(arguments.split(' ')).output();
+        let output = output.expect("it comes with the server");
         assert!(
-            copied.status.success(),
+            output.status.success(),
             "{}",
-            String::from_utf8_lossy(&copied.stderr)
+            String::from_utf8_lossy(&output.stderr)
         );
     }
 

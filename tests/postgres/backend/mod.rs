@@ -7,6 +7,7 @@ mod crowds;
 mod doctor;
 mod errors;
 mod idempotency;
+mod lineage;
 mod logins;
 mod marks;
 mod names;

@@ -10,7 +10,7 @@ use tokio_postgres::config::ChannelBinding;
 use super::activity::{self, STILL_HANGS, STILL_WORKING, Silent};
 use super::connection::Connection;
 use super::failure::{ONLY_PRIMARY, USE_PRIMARY, at};
-use super::grants::{ServerId, server_id};
+use super::lineage::Home;
 use super::login::{CHECK_PROXY, Refusal, Server};
 use super::tls;
 use super::url::Location;
@@ -26,11 +26,6 @@ use crate::os::resolver::Resolver;
 const GREETING: &str = "
     SELECT current_user::text AS role, current_setting('server_version_num')::bigint AS version,
            current_setting('transaction_read_only')::boolean AS read_only, current_setting('transaction_isolation') AS isolation";
-const IDENTITY: &str = concat!(
-    "SELECT ",
-    server_id!(),
-    " AS server, pg_is_in_recovery() AS is_replica"
-);
 /// Other databases that report a version of PostgreSQL, by a part of `version()`. The algorithm relies on PostgreSQL's own snapshots,
 /// advisory locks and `ctid`.
 const LOOKALIKES: [(&str, &str); 2] = [("-YB-", "YugabyteDB"), ("CockroachDB", "CockroachDB")];
@@ -62,11 +57,12 @@ pub(super) struct Connector {
     name: String,
     login: Config,
     supplier: Option<Arc<Supplier>>,
-    timeout: Duration,
+    pub(super) timeout: Duration,
     /// The server's default isolation level is wrong, and a parameter of the login corrects it. Poolers refuse that parameter.
     sets_isolation: AtomicBool,
     /// The address and the user of the latest connection.
     current: Mutex<(String, Option<String>)>,
+    pub(super) home: Home,
 }
 
 impl Connector {
@@ -98,6 +94,7 @@ impl Connector {
             timeout: location.connect_timeout,
             sets_isolation: AtomicBool::new(false),
             current: Mutex::default(),
+            home: Home::default(),
         })
     }
 
@@ -124,6 +121,11 @@ impl Connector {
         self.servers.len() == 1
     }
 
+    /// The address of the latest connection.
+    pub(super) fn current_address(&self) -> String {
+        lock(&self.current).0.clone()
+    }
+
     /// The next connection tries the current host last.
     pub(super) fn prefer_next_host(&self) {
         let current = &mut lock(&self.current).0;
@@ -135,9 +137,15 @@ impl Connector {
     }
 
     /// Whether no later connection has found another primary, or has logged in as another user.
+    /// A connection that was opened before the manager had a home may also be on the wrong primary.
     pub(super) fn is_current(&self, connection: &Connection) -> bool {
         let (address, user) = &*lock(&self.current);
-        *address == connection.peer.address && *user == connection.user
+        *address == connection.peer.address
+            && *user == connection.user
+            && self
+                .home
+                .find_objection(address, connection.lineage)
+                .is_none()
     }
 
     /// Whether the credentials name another user by now. A new password doesn't affect an open connection, but an old user may be dropped.
@@ -161,7 +169,7 @@ impl Connector {
 
     /// Tries each host once, beginning with the one that worked last.
     pub(super) async fn connect(&self, purpose: Purpose<'_>) -> Result<Connection, BackendError> {
-        let last = lock(&self.current).0.clone();
+        let last = self.current_address();
         let first = self
             .servers
             .iter()
@@ -187,24 +195,17 @@ impl Connector {
         ))
     }
 
-    /// The id of the primary at this host. A standby gives an error of the kind `ReadOnly`. This
-    /// changes neither which host the pool prefers, nor what is known of the credentials. The caller
-    /// limits the time, because after `connect_timeout`, a silent host would look like a stopped one.
-    pub(super) async fn identify_primary(&self, server: &Server) -> Result<ServerId, BackendError> {
+    /// Only logs in, whatever the server is. This changes neither which host the pool prefers, nor
+    /// what is known of the credentials. The caller limits the time, because after
+    /// `connect_timeout`, a silent host would look like a stopped one.
+    pub(super) async fn log_in_aside(&self, server: &Server) -> Result<Connection, BackendError> {
         let none = |NoCredentials(kind, reason)| server.error(kind, &reason);
         let supplied = match &self.supplier {
             Some(supplier) => Some(supplier.get().await.map_err(none)?),
             None => None,
         };
         let login = self.build_login(supplied.as_deref());
-        let opened = self.open(server, &login, Purpose::Other);
-        let mut connection = opened.await.map_err(|refusal| refusal.error)?;
-        let row = connection.row(IDENTITY, &[], self.timeout).await?;
-        // A pooler can send each statement to another server.
-        if row.get("is_replica")? {
-            return Err(server.error(Kind::ReadOnly, ONLY_PRIMARY));
-        }
-        row.get("server")
+        server.log_in(&login).await.map_err(|refusal| refusal.error)
     }
 
     async fn with_credentials(
@@ -399,6 +400,16 @@ impl Connector {
                 Kind::ReadOnly,
                 &format!("the server is read-only; {USE_PRIMARY}; {ONLY_PRIMARY}"),
             );
+        }
+        if !self.has_one_host() {
+            let address = server.address();
+            connection.lineage = connection.ask_lineage(self.timeout).await?;
+            if let Some(objection) = self.home.find_objection(&address, connection.lineage) {
+                return refuse(Kind::NotReady, &objection);
+            }
+            if let Some(lineage) = connection.lineage {
+                self.home.note_answer(&address, lineage);
+            }
         }
         connection.peer.role = row.get("role")?;
         let level: String = row.get("isolation")?;

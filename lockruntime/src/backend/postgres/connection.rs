@@ -13,6 +13,7 @@ use tokio_postgres::types::{ToSql, Type};
 use tokio_postgres::{AsyncMessage, Client, Notification};
 
 use super::failure::{Failure, Peer};
+use super::lineage::{self, Lineage};
 use super::login_id;
 use super::prepared::Prepared;
 use super::value::{Row, Value, odd};
@@ -37,6 +38,8 @@ pub(super) struct Connection {
     pub(super) peer: Peer,
     /// The user that the application's credentials named for it.
     pub(super) user: Option<String>,
+    /// Only known if the URL has several hosts, and the server tells it.
+    pub(super) lineage: Option<Lineage>,
 }
 
 /// Reads and writes the socket.
@@ -107,6 +110,7 @@ impl Connection {
             prepared: None,
             peer,
             user: None,
+            lineage: None,
         }
     }
 
@@ -124,6 +128,10 @@ impl Connection {
     /// id, because it has no process for the client yet.
     pub(super) fn compare_process(&mut self, id: i32) {
         self.prepared = (login_id::read(&self.client) == Some(id)).then(Prepared::default);
+    }
+
+    pub(super) fn may_have_pooler(&self) -> bool {
+        self.prepared.is_none()
     }
 
     /// Runs one statement in one round trip, and returns after its commit. With `names_work`, the
@@ -175,6 +183,20 @@ impl Connection {
         let rows = clock::within(limit, self.query(sql, values)).await;
         let mut rows = rows.ok_or_else(|| self.silence(limit))??;
         rows.pop().ok_or_else(|| odd("row"))
+    }
+
+    /// Only fails if the connection does (rule 4 of [`lineage`]).
+    pub(super) async fn ask_lineage(
+        &mut self,
+        limit: Duration,
+    ) -> Result<Option<Lineage>, BackendError> {
+        match clock::within(limit, self.query(lineage::QUESTION, &[])).await {
+            Some(Ok(rows)) => Ok(rows.last().and_then(Lineage::read)),
+            // Providers reject these functions with all kinds of codes, so only a further statement
+            // tells a refusal from a broken connection.
+            Some(Err(_)) => self.row("SELECT now()", &[], limit).await.map(|_| None),
+            None => Err(self.silence(limit)),
+        }
     }
 
     /// Runs several statements.

@@ -44,6 +44,8 @@
 //! 9. **No request depends on a sweep.** Each one checks expiry times itself.
 //! 10. **A key's name lasts as long as its marks.** Only the table `locks` has the name, so a
 //!     manager extends the rows of marked keys before it sweeps.
+//! 11. **A manager stays with its primary and that one's successors.** It doesn't move to another
+//!     host of its URL whose primary belongs to another cluster, or to an earlier timeline.
 //!
 //! # Dropping
 //!
@@ -86,8 +88,10 @@ mod connection;
 mod failure;
 mod grants;
 mod health;
+mod hosts;
 mod inspect;
 mod interrupted;
+mod lineage;
 mod listener;
 mod login;
 mod login_id;
@@ -117,7 +121,7 @@ use futures_util::future::{join_all, join5};
 use super::export::{Entry, Export, Exported, Server};
 use super::patience::MinWait;
 use super::{
-    AcquireReply, AcquireRequest, Acquired, Backend, BackendError, BoxFuture, Capabilities,
+    AcquireReply, AcquireRequest, Acquired, Backend, BackendError, BoxFuture, Capabilities, Check,
     DurabilityProof, HeartbeatReply, HeartbeatRequest, InterruptedList, Inventory, Listing,
     Notifier, ReleaseRequest, Released, RenewRequest, Renewed, Replaced, Replacement, Replies,
     ServerInfo, Snapshot, WithdrawRequest, Withdrawn,
@@ -305,6 +309,10 @@ impl Backend for PostgresBackend {
 
     fn describe_servers(&self) -> BoxFuture<Result<Vec<Server>, BackendError>> {
         self.with(async move |parts| Ok(vec![inspect::describe_server(&parts.pool).await?]))
+    }
+
+    fn check_hosts(&self) -> BoxFuture<Result<Vec<Check>, BackendError>> {
+        self.with(async move |parts| health::hosts::check(&parts.pool).await)
     }
 
     fn migrate(&self) -> BoxFuture<Result<usize, BackendError>> {

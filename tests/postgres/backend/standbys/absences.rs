@@ -10,12 +10,12 @@ use tests::postgres::{DATABASE, ROLE, url};
 use super::{Bank, Site, impatient};
 
 /// A manager that runs on the test's thread, and so has the clock that [`skip`] moves.
-pub(super) fn process(url: &str) -> LockManager {
+pub(crate) fn process(url: &str) -> LockManager {
     let locks = TestLocks::with(|_in_memory| impatient(url));
     locks.unwrap().manager().clone()
 }
 
-pub(super) async fn skip(seconds: u64) {
+pub(crate) async fn skip(seconds: u64) {
     tokio::time::pause();
     tokio::time::advance(Duration::from_secs(seconds)).await;
     tokio::time::resume();

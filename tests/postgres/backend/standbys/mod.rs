@@ -1,6 +1,6 @@
 //! A call that refuses only starts once the standbys have its mark.
 
-mod absences;
+pub(super) mod absences;
 mod rivals;
 mod shutdown;
 mod transactions;
@@ -254,8 +254,8 @@ async fn a_slot_that_has_been_unused_for_five_minutes_stops_counting() {
     let slots = "
         CREATE TABLE absence AS SELECT interval '290 s' AS length; GRANT SELECT ON absence TO PUBLIC;
         CREATE FUNCTION pg_get_replication_slots() RETURNS TABLE (
-            slot_name name, datoid oid, temporary boolean, active_pid integer, restart_lsn pg_lsn, inactive_since timestamptz)
-        LANGUAGE sql AS $$ SELECT 'old'::name, NULL::oid, false, NULL::integer, '0/1'::pg_lsn, now() - length FROM absence $$";
+            slot_name name, datoid oid, temporary boolean, active_pid integer, restart_lsn pg_lsn, wal_status text, inactive_since timestamptz)
+        LANGUAGE sql AS $$ SELECT 'old'::name, NULL::oid, false, NULL::integer, '0/1'::pg_lsn, 'reserved', now() - length FROM absence $$";
     let locks = impatient(&super::imitate("absent", slots)).build().unwrap();
     let bank = Bank::default();
     bank.assert_paused(&locks).await;
@@ -263,6 +263,31 @@ async fn a_slot_that_has_been_unused_for_five_minutes_stops_counting() {
         .sql("absent")
         .run("UPDATE absence SET length = '5 min'");
     bank.assert_pays(&locks).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_slot_that_the_server_has_invalidated_pauses_nothing_after_a_restart() {
+    let mut server = PostgresServer::start(&[]);
+    let mut sql = server.sql(DATABASE);
+    if sql.value::<u32>("SHOW server_version_num") >= 180_000 {
+        sql.run("SELECT pg_create_physical_replication_slot('old', true)");
+        server.set("idle_replication_slot_timeout", "1s");
+        timing::block_until("the slot is lost", timing::timeout(), || {
+            sql.run("CHECKPOINT; SELECT wal_status FROM pg_replication_slots") == ["lost"]
+        });
+    } else {
+        // This is what PostgreSQL 18 shows: the slot has kept its position, and has no date.
+        sql.run(&format!(
+            "CREATE FUNCTION pg_get_replication_slots() RETURNS TABLE (
+                 slot_name name, datoid oid, temporary boolean, active_pid integer, restart_lsn pg_lsn, wal_status text)
+             LANGUAGE sql AS $$ SELECT 'old'::name, NULL::oid, false, NULL::integer, '0/1'::pg_lsn, 'lost' $$;
+             ALTER DATABASE {DATABASE} SET search_path = public, pg_catalog"
+        ));
+    }
+    server.crash();
+    server.restart();
+    let locks = manager(&url(&server.address(), DATABASE));
+    Bank::default().assert_pays(&locks).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

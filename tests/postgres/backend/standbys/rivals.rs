@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicU32, Ordering::SeqCst};
 use std::time::Duration;
 
 use tests::fault::{Proxy, Trap};
-use tests::postgres::{DATABASE, url};
+use tests::postgres::{DATABASE, PostgresServer, ROLE, url};
 use tests::{logs, timing};
 
 use super::absences::{process, skip};
@@ -116,6 +116,78 @@ async fn a_known_rival_that_goes_silent_stays_one_despite_a_short_connect_timeou
     rival.black_hole();
     skip(13).await;
     assert!(bank.assert_paused(&locks).await.contains("a primary too"));
+}
+
+#[tokio::test]
+async fn a_rival_stays_one_while_it_is_read_only_or_has_no_free_connection() {
+    let mut site = Site::start(true);
+    let bank = Bank::default();
+    let locks = site.give_up_standby(&site.url_of_both(), &bank).await;
+    site.standby.promote();
+    let mut sql = site.standby.sql("postgres");
+    sql.run(&format!(
+        "ALTER ROLE {ROLE} SET default_transaction_read_only = on"
+    ));
+    skip(13).await;
+    site.assert_names_rival(&bank.assert_paused(&locks).await);
+
+    sql.run(&format!("ALTER ROLE {ROLE} CONNECTION LIMIT 0"));
+    for _ in 0..2 {
+        skip(300).await;
+        let message = bank.assert_paused(&locks).await;
+        site.assert_names_rival(&message);
+        assert!(message.contains("too many connections"), "{message}");
+    }
+    site.standby.crash();
+    skip(10).await;
+    bank.assert_pays(&locks).await;
+}
+
+#[tokio::test]
+async fn a_standby_that_has_only_run_out_of_connections_pauses_nothing() {
+    let primary = PostgresServer::start(&[]);
+    let mut sql = primary.sql("postgres");
+    sql.run(&format!("ALTER ROLE {ROLE} CONNECTION LIMIT 0"));
+    let mut full = primary.standby("full", true, primary.port());
+    let _other = primary.standby("other", true, primary.port());
+    // It returns without its link, and so keeps the limit that the primary then lifts.
+    full.crash();
+    full.write("postgresql.auto.conf", "");
+    full.restart();
+    sql.run(&format!("ALTER ROLE {ROLE} CONNECTION LIMIT -1"));
+    let url = url(
+        &format!("{},{}", primary.address(), full.address()),
+        DATABASE,
+    );
+    let doctor = tests::lockctl::lockctl(&url, &["doctor"]);
+    assert!(doctor.out.contains("too many connections"), "{doctor:?}");
+    Bank::default().assert_pays(&process(&url)).await;
+}
+
+#[tokio::test]
+async fn an_old_primary_that_was_made_read_only_is_no_rival() {
+    let site = Site::start(true);
+    let mut sql = site.standby.sql("postgres");
+    sql.run("SELECT pg_create_physical_replication_slot('old')");
+    site.close_link();
+    site.standby.promote();
+    site.primary.set("default_transaction_read_only", "on");
+    Bank::default()
+        .assert_pays(&process(&site.url_of_both()))
+        .await;
+}
+
+#[tokio::test]
+async fn a_rival_of_another_cluster_is_named_as_such() {
+    let stranger = PostgresServer::start_unrelated();
+    let site = Site::start(true);
+    site.close_link();
+    let hosts = format!("{},{}", site.primary.address(), stranger.address());
+    let message = Bank::default()
+        .assert_paused(&process(&url(&hosts, DATABASE)))
+        .await;
+    let cause = format!("{} is the primary of another cluster", stranger.address());
+    assert!(message.contains(&cause), "{message}");
 }
 
 #[tokio::test]

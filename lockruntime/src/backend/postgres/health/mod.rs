@@ -2,6 +2,7 @@
 
 mod activity;
 mod eviction;
+pub(super) mod hosts;
 mod replicas;
 mod schema;
 mod server;
@@ -81,8 +82,18 @@ pub(super) async fn checks(pool: &Pool, listener: &Listener, standbys: &Standbys
     };
     let failed =
         |error: BackendError| vec![Check::new("connection", CheckState::Bad, error.to_string())];
+    let mut checks = all.await.unwrap_or_else(failed);
+    // A wrong host is a likely cause of other failures, so this runs despite them.
+    match hosts::check(pool).await {
+        Ok(hosts) => checks.extend(hosts),
+        Err(_) if checks.iter().any(|it| it.topic == "connection") => {}
+        Err(error) => checks.push(check((
+            "host",
+            Err(Finding::not_checked("the hosts", error.to_string())),
+        ))),
+    }
     ServerInfo {
-        checks: all.await.unwrap_or_else(failed),
+        checks,
         address: pool.connector().name().to_owned(),
     }
 }

@@ -41,9 +41,8 @@ pub(super) async fn check(
 ) -> Verdict {
     if !pool.connector().has_one_host()
         && rule::find_latest_absence(look, exempt).is_some()
-        && let Some(address) = rivals::find_rival(pool.connector(), look.server).await
+        && let Some(cause) = rivals::find_rival(pool.connector(), look.server).await
     {
-        let cause = advice::describe_rival(&address);
         return problem(format!("calls with \"refuse\" are paused, because {cause}"));
     }
     judge(look, exempt, target)

@@ -13,6 +13,7 @@ use crate::backend::postgres::activity::STILL_WORKING;
 use crate::backend::postgres::connection::{Connection, show_warnings};
 use crate::backend::postgres::failure::Failure;
 use crate::backend::postgres::grants::server_id;
+use crate::backend::postgres::lineage::{self, Lineage};
 use crate::backend::postgres::queue::{Job, Kind};
 use crate::backend::postgres::value::{Row, Value};
 use crate::error::BackendErrorKind;
@@ -37,6 +38,8 @@ pub(super) struct Session<'a> {
     last_reply: Moment,
     /// How many connections the pool had lost when this one was last checked.
     losses: u64,
+    /// When the connection must ask for its lineage again, even if it is busy.
+    lineage_due: Option<Moment>,
 }
 
 impl<'a> Session<'a> {
@@ -48,6 +51,7 @@ impl<'a> Session<'a> {
     ) -> Self {
         Self {
             pool,
+            lineage_due: plan_next_question(&connection),
             connection,
             tag,
             notifier,
@@ -69,6 +73,12 @@ impl<'a> Session<'a> {
             if self.losses != pool.state.borrow().losses {
                 // what broke one connection has probably broken the others
                 self.losses = pool.state.borrow().losses;
+                if !self.check().await {
+                    return;
+                }
+                continue;
+            }
+            if self.lineage_due.is_some_and(|due| due <= clock::now()) {
                 if !self.check().await {
                     return;
                 }
@@ -100,7 +110,13 @@ impl<'a> Session<'a> {
     /// Returns whether the connection still works.
     async fn check(&mut self) -> bool {
         let statement = self.statement(SHORT_SILENCE_LIMIT);
-        let sql = format!("{} {CLOCK}", self.tag);
+        let asks_lineage = self.lineage_due.is_some();
+        let question = if asks_lineage {
+            lineage::QUESTION
+        } else {
+            CLOCK
+        };
+        let sql = format!("{} {question}", self.tag);
         let reply = self.connection.query(&sql, &[]);
         let rows = match self.pool.await_reply(statement, reply, self.notifier).await {
             Ok(rows) => rows.unwrap_or_default(),
@@ -111,7 +127,38 @@ impl<'a> Session<'a> {
         };
         self.last_reply = clock::now();
         self.pool.replied(now, statement.sent, Some(self.notifier));
+        if asks_lineage {
+            self.connection.lineage = rows.last().and_then(Lineage::read);
+            self.lineage_due = plan_next_question(&self.connection);
+            if let Some(lineage) = self.connection.lineage {
+                let home = &self.pool.connector.home;
+                home.note_answer(&self.connection.peer.address, lineage);
+            }
+        }
         true
+    }
+
+    /// Makes this connection's server the manager's home if a row grants or renews a lock.
+    fn note_grants(&mut self, kind: Kind, rows: &[Row]) {
+        let is_grant = |row: &&Row| match kind {
+            Kind::Acquire => matches!(row.get("outcome"), Ok("held")),
+            Kind::Release => matches!(row.get("outcome"), Ok("here")),
+            Kind::Renew => matches!(row.get("renewed"), Ok(true)),
+            Kind::Heartbeat | Kind::Probe | Kind::Single(_) | Kind::Look(_) => false,
+        };
+        let Some(grant) = rows.iter().find(is_grant) else {
+            return;
+        };
+        let lineage = self.connection.lineage;
+        let home = &self.pool.connector.home;
+        home.note_grant(&self.connection.peer.address, lineage);
+        // A pooler has moved this connection to another server.
+        if kind == Kind::Acquire
+            && let Some(lineage) = lineage
+            && grant.get("server").ok() != Some(lineage.server)
+        {
+            self.lineage_due = Some(clock::now());
+        }
     }
 
     fn statement(&self, limit: Duration) -> Statement<'a> {
@@ -243,6 +290,9 @@ impl<'a> Session<'a> {
 
     fn deliver(&mut self, kind: Kind, batch: Vec<Job>, mut rows: Vec<Row>, sent: Moment) {
         self.has_rights |= kind == Kind::Acquire;
+        if !self.pool.connector.has_one_host() {
+            self.note_grants(kind, &rows);
+        }
         let is_single = kind.is_single();
         if let Some(Ok(Some(now))) = rows
             .last()
@@ -262,6 +312,12 @@ impl<'a> Session<'a> {
             drop(job.reply.send(Ok(own.collect())));
         }
     }
+}
+
+/// Rule 5 of [`lineage`].
+fn plan_next_question(connection: &Connection) -> Option<Moment> {
+    let can_change = connection.lineage.is_some() && connection.may_have_pooler();
+    can_change.then(|| clock::now() + IDLE_CHECKS)
 }
 
 /// How long a batch may wait for mutexes (invariant 5); the SQL calls this argument `patience`. With several keys, one that is stuck

@@ -95,10 +95,25 @@ pub(in crate::backend::postgres) fn describe_end_of_absence(look: &Look) -> &'st
     }
 }
 
-pub(in crate::backend::postgres) fn describe_rival(address: &str) -> String {
+/// `refusal` is the error with which the rival's host now answers a login.
+pub(super) fn describe_rival(address: &str, is_stranger: bool, refusal: Option<&str>) -> String {
+    let problem = if is_stranger {
+        format!(
+            "a standby is away, and {address} is the primary of another cluster, which other \
+             processes with this URL may use. Remove the wrong host from the URL"
+        )
+    } else {
+        format!(
+            "{address} is a primary too, so one of the two has been replaced, and will lose its \
+             latest writes. Ask your cluster manager which one is the leader, and stop PostgreSQL \
+             on the other"
+        )
+    };
+    let doubt = refusal.map_or_else(String::new, |error| {
+        format!(". That was its last answer, and it holds while that host refuses logins ({error})")
+    });
     format!(
-        "{address} is a primary too, so one of the two has been replaced, and will lose its latest \
-         writes. Ask your cluster manager which one is the leader, and stop PostgreSQL on the \
-         other. Don't drop a slot or set LOCK_NEVER_PROMOTED, because retries could then pay twice"
+        "{problem}{doubt}. Don't drop a slot or set LOCK_NEVER_PROMOTED, because retries could then \
+         pay twice"
     )
 }

@@ -18,7 +18,8 @@ use crate::os::mutex::lock;
 /// One row for each receiver or unused slot, or one row without any.
 ///
 /// Aurora rejects the functions of the log, so only a physical receiver causes that call. A slot
-/// has no `inactive_since` before PostgreSQL 17, so the statement reads it from JSON.
+/// has no `inactive_since` before PostgreSQL 17, so the statement reads it from JSON. One that
+/// `idle_replication_slot_timeout` has invalidated keeps its position, although its log is lost.
 macro_rules! look {
     ($activity:literal, $backups:literal) => {
         concat!(
@@ -31,7 +32,7 @@ macro_rules! look {
                  SELECT w.pid AS process, w.application_name AS name, s.slot_name::text AS slot, s.temporary IS FALSE AS keeps_slot,
                         w.datid IS NULL AND s.datoid IS NULL AS is_physical, w.state IS NOT NULL AS shows_details,
                         coalesce(w.pid IN (", $backups, ") OR w.write_lsn IS NOT NULL AND w.replay_lsn IS NULL, false) AS only_copies,
-                        (coalesce(w.flush_lsn, s.restart_lsn) - '0/0')::bigint AS flushed,
+                        (coalesce(w.flush_lsn, CASE WHEN s.wal_status IS DISTINCT FROM 'lost' THEN s.restart_lsn END) - '0/0')::bigint AS flushed,
                         CASE WHEN w.pid IS NULL THEN (date_part('epoch', clock_timestamp() - (to_jsonb(s) ->> 'inactive_since')::timestamptz)
                                                       * 1000000)::bigint END AS unused_for
                  FROM (SELECT w.*, a.application_name, a.datid FROM pg_stat_get_wal_senders() w LEFT JOIN LATERAL ", $activity, " a ON true

@@ -97,10 +97,10 @@ impl Standbys {
 
     /// Asks the URL's hosts whenever a look needs that, forever.
     pub(super) async fn run(&self, pool: &Pool) {
-        let report = |address: &str| {
+        let report = |rival: &str| {
             // The line about the absent standby has other advice, so this one follows it.
             self.is_reported.store(false, Relaxed);
-            self.report_pause(pool, &refuse_beside(pool, address));
+            self.report_pause(pool, &refuse_beside(pool, rival));
         };
         self.rivals.run(pool.connector(), report).await;
     }
@@ -150,7 +150,7 @@ impl Standbys {
     async fn rule_out_rival(&self, pool: &Pool, question: Question) -> Result<(), BackendError> {
         match self.rivals.await_verdict(question).await {
             Verdict::NoRival => Ok(()),
-            Verdict::Rival(address) => Err(refuse_beside(pool, &address)),
+            Verdict::Rival(rival) => Err(refuse_beside(pool, &rival)),
             Verdict::Unknown => {
                 let stall = "a standby is away, and the URL's other hosts weren't asked in time";
                 Err(pool.error(BackendErrorKind::NotReplicated, stall))
@@ -200,7 +200,7 @@ impl Standbys {
                     let obstacle = rule::find_obstacle(&look, &self.never_promoted, target);
                     let question = self.find_question(pool, &look);
                     let error = match (question.map(|it| self.rivals.judge(it)), obstacle) {
-                        (Some(Verdict::Rival(address)), _) => refuse_beside(pool, &address),
+                        (Some(Verdict::Rival(rival)), _) => refuse_beside(pool, &rival),
                         (_, Some(obstacle)) if !is_confirmed => self.explain(pool, &look, obstacle),
                         _ => break question,
                     };
@@ -281,8 +281,7 @@ impl Standbys {
 }
 
 fn refuse_beside(pool: &Pool, rival: &str) -> BackendError {
-    let message = advice::describe_rival(rival);
-    pool.error(BackendErrorKind::NotReplicated, &message)
+    pool.error(BackendErrorKind::NotReplicated, rival)
 }
 
 /// It doesn't keep the backend alive, because the manager's handles own it.

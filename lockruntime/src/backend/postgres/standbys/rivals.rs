@@ -10,16 +10,22 @@
 //!    host, and a call that is dropped cancels nothing.
 //! 3. **A host that doesn't answer in time is no rival**, because a standby that has died is silent
 //!    too. Only a known rival stays one for a while, because a new primary is often overloaded.
+//! 4. **A known rival stays one for as long as it refuses logins**, because it still runs. Any other
+//!    host that refuses them is none, because a standby can run out of connections too.
+//! 5. **A read-only primary is a rival if it may be our successor**, because other roles can write
+//!    there. An old primary that was made read-only after a switchover is none.
 
 use std::sync::Mutex;
 use std::time::Duration;
 
 use futures_util::StreamExt;
-use futures_util::stream::FuturesUnordered;
 use tokio::sync::{Notify, watch};
 
+use super::advice;
 use crate::backend::postgres::connect::Connector;
 use crate::backend::postgres::grants::ServerId;
+use crate::backend::postgres::hosts::{self, Reply};
+use crate::backend::postgres::lineage::Relation;
 use crate::error::BackendErrorKind;
 use crate::os::clock::{self, Moment};
 use crate::os::mutex::lock;
@@ -30,7 +36,7 @@ const ANSWER_LIMIT: Duration = Duration::from_secs(2);
 const INTERVAL: Duration = Duration::from_secs(10);
 /// An answer lasts until the next one is there, so steady payments never wait for a silent host.
 const TRUST: Duration = Duration::from_secs(13);
-/// For how long a known rival stays one while its host is silent, or refuses logins.
+/// For how long a known rival stays one while its host is silent.
 const LONGEST_DOUBT: Duration = Duration::from_mins(1);
 
 /// Is there a primary other than `server`, now that a standby has been away since `since`?
@@ -44,7 +50,7 @@ pub(super) struct Question {
 pub(super) enum Verdict {
     Unknown,
     NoRival,
-    /// The rival's address.
+    /// Names the rival, and says what to do.
     Rival(String),
 }
 
@@ -57,15 +63,30 @@ struct Answer {
 #[derive(Clone)]
 struct Rival {
     address: String,
-    /// Since when its host has given no clear reply.
+    is_stranger: bool,
+    /// The error with which its host has last refused a login.
+    refusal: Option<String>,
+    /// Since when its host has been silent.
     doubted_since: Option<Moment>,
 }
 
-/// What the hosts have replied to one question.
-enum Replies {
-    Rival(String),
-    /// The addresses that are stopped, are standbys, or lead to our own server.
-    Harmless(Vec<String>),
+impl Rival {
+    fn describe(&self) -> String {
+        advice::describe_rival(&self.address, self.is_stranger, self.refusal.as_deref())
+    }
+}
+
+/// What one host's reply shows.
+#[derive(Debug, PartialEq, Eq)]
+enum Sign {
+    Rival {
+        is_stranger: bool,
+    },
+    /// It is stopped, is a standby, or leads to our own server.
+    Harmless,
+    /// It has answered with this error.
+    Refuses(String),
+    Silent,
 }
 
 #[derive(Default)]
@@ -85,7 +106,7 @@ impl Rivals {
         let answer = self.answer.borrow();
         match &*answer {
             Some(answer) if answer.serves(question, clock::now(), TRUST) => match &answer.rival {
-                Some(rival) => Verdict::Rival(rival.address.clone()),
+                Some(rival) => Verdict::Rival(rival.describe()),
                 None => Verdict::NoRival,
             },
             Some(_) | None => Verdict::Unknown,
@@ -114,7 +135,7 @@ impl Rivals {
         !(answer.as_ref()).is_some_and(|it| it.serves(question, clock::now(), INTERVAL))
     }
 
-    /// Answers questions forever, and reports the address of each new rival.
+    /// Answers questions forever, and reports each new rival.
     pub(super) async fn run(&self, connector: &Connector, report: impl Fn(&str)) {
         let mut known: Option<(ServerId, Rival)> = None;
         loop {
@@ -129,7 +150,7 @@ impl Rivals {
             let rival = conclude(earlier.as_ref(), ask(connector, server).await, asked);
             if let Some(rival) = &rival {
                 if earlier.is_none() {
-                    report(&rival.address);
+                    report(&rival.describe());
                 }
                 known = Some((server, rival.clone()));
             }
@@ -149,52 +170,80 @@ impl Answer {
     }
 }
 
-/// Asks once, as a new process would. Returns the rival's address.
+/// Asks once, as a new process would. Returns the rival's description.
 pub(in crate::backend::postgres) async fn find_rival(
     connector: &Connector,
     own: ServerId,
 ) -> Option<String> {
-    conclude(None, ask(connector, own).await, clock::now()).map(|rival| rival.address)
+    conclude(None, ask(connector, own).await, clock::now()).map(|rival| rival.describe())
 }
 
-/// Asks all hosts at once. Two addresses can lead to one server, so it compares the servers' ids.
-async fn ask(connector: &Connector, own: ServerId) -> Replies {
-    let end = clock::now() + ANSWER_LIMIT;
-    let mut replies = FuturesUnordered::new();
-    for host in &connector.servers {
-        replies.push(async move { (host.address(), connector.identify_primary(host).await) });
+/// Returns each host's address and sign, up to the first rival.
+async fn ask(connector: &Connector, own: ServerId) -> Vec<(String, Sign)> {
+    let mut replies = hosts::ask_all(connector, ANSWER_LIMIT);
+    let mut signs = Vec::new();
+    while let Some((address, reply)) = replies.next().await {
+        let host = reply.as_ref().ok();
+        let relation = host.and_then(|it| it.compare_with(connector.home.lineage()));
+        let sign = read_sign(&reply, own, relation);
+        let is_rival = matches!(sign, Sign::Rival { .. });
+        signs.push((address, sign));
+        if is_rival {
+            break;
+        }
     }
-    let mut harmless = Vec::new();
-    while let Some(Some((address, reply))) =
-        clock::within(end.since(clock::now()), replies.next()).await
-    {
-        match reply.map_err(|error| error.kind()) {
-            Ok(server) if server != own => return Replies::Rival(address),
-            Ok(_) | Err(BackendErrorKind::ReadOnly | BackendErrorKind::Unreachable) => {
-                harmless.push(address);
+    signs
+}
+
+/// Two addresses can lead to one server, so it compares the servers' ids.
+fn read_sign(reply: &Reply, own: ServerId, relation: Option<Relation>) -> Sign {
+    match reply {
+        Ok(host) if host.is_standby || host.server == own => Sign::Harmless,
+        // Invariant 5.
+        Ok(host) if host.is_read_only && relation.is_some_and(|it| !it.may_be_successor()) => {
+            Sign::Harmless
+        }
+        Ok(_) => Sign::Rival {
+            is_stranger: relation == Some(Relation::OtherCluster),
+        },
+        Err(error) if error.kind() == BackendErrorKind::Unreachable => Sign::Harmless,
+        Err(error) if error.kind() == BackendErrorKind::Timeout => Sign::Silent,
+        Err(error) => Sign::Refuses(error.to_string()),
+    }
+}
+
+/// Invariants 3 and 4.
+fn conclude(earlier: Option<&Rival>, signs: Vec<(String, Sign)>, now: Moment) -> Option<Rival> {
+    let mut remaining = None;
+    for (address, sign) in signs {
+        let known = earlier.filter(|it| it.address == address);
+        match (sign, known) {
+            (Sign::Rival { is_stranger }, _) => {
+                return Some(Rival {
+                    address,
+                    is_stranger,
+                    refusal: None,
+                    doubted_since: None,
+                });
             }
-            Err(_) => {}
+            (Sign::Refuses(error), Some(known)) => {
+                remaining = Some(Rival {
+                    refusal: Some(error),
+                    doubted_since: None,
+                    ..known.clone()
+                });
+            }
+            (Sign::Silent, Some(known)) => {
+                let doubted_since = known.doubted_since.unwrap_or(now);
+                remaining = (now.since(doubted_since) < LONGEST_DOUBT).then(|| Rival {
+                    doubted_since: Some(doubted_since),
+                    ..known.clone()
+                });
+            }
+            (Sign::Harmless, _) | (_, None) => {}
         }
     }
-    Replies::Harmless(harmless)
-}
-
-/// Invariant 3.
-fn conclude(earlier: Option<&Rival>, replies: Replies, now: Moment) -> Option<Rival> {
-    match replies {
-        Replies::Rival(address) => Some(Rival {
-            address,
-            doubted_since: None,
-        }),
-        Replies::Harmless(addresses) => {
-            let earlier = earlier.filter(|it| !addresses.contains(&it.address))?;
-            let doubted_since = earlier.doubted_since.unwrap_or(now);
-            (now.since(doubted_since) < LONGEST_DOUBT).then(|| Rival {
-                address: earlier.address.clone(),
-                doubted_since: Some(doubted_since),
-            })
-        }
-    }
+    remaining
 }
 
 #[cfg(test)]
@@ -225,26 +274,40 @@ mod tests {
     }
 
     #[test]
-    fn a_silent_host_is_no_rival_unless_it_was_one_until_a_minute_ago() {
+    fn a_known_rival_stays_one_while_it_refuses_logins_and_for_a_minute_of_silence() {
         for (history, expected) in [
             (&[(0, "silent")][..], false),
+            (&[(0, "harmless"), (10, "refuses")], false),
             (&[(0, "harmless"), (10, "rival")], true),
             (&[(0, "rival"), (10, "harmless")], false),
+            (&[(0, "rival"), (10, "refuses"), (9_000, "refuses")], true),
+            (&[(0, "rival"), (10, "refuses"), (20, "harmless")], false),
             (&[(0, "rival"), (600, "silent"), (659, "silent")], true),
             (&[(0, "rival"), (10, "silent"), (70, "silent")], false),
             (
                 &[(0, "rival"), (10, "silent"), (20, "rival"), (70, "silent")],
                 true,
             ),
+            (
+                &[
+                    (0, "rival"),
+                    (10, "silent"),
+                    (20, "refuses"),
+                    (70, "silent"),
+                ],
+                true,
+            ),
         ] {
             let mut rival = None;
             for (second, reply) in history {
-                let replies = match *reply {
-                    "rival" => Replies::Rival("b".to_owned()),
-                    "harmless" => Replies::Harmless(vec!["a".to_owned(), "b".to_owned()]),
-                    _ => Replies::Harmless(vec!["a".to_owned()]),
+                let sign = match *reply {
+                    "rival" => Sign::Rival { is_stranger: false },
+                    "harmless" => Sign::Harmless,
+                    "refuses" => Sign::Refuses("too many clients".to_owned()),
+                    _ => Sign::Silent,
                 };
-                rival = conclude(rival.as_ref(), replies, at(*second));
+                let signs = vec![("a".to_owned(), Sign::Harmless), ("b".to_owned(), sign)];
+                rival = conclude(rival.as_ref(), signs, at(*second));
             }
             assert_eq!(rival.is_some(), expected, "{history:?}");
         }
