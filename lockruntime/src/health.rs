@@ -183,7 +183,9 @@ impl fmt::Display for Finding {
             Self::Evicts { policy } => write!(
                 f,
                 "the server's maxmemory-policy is {policy}, so it evicts keys, including held \
-                 locks and the results and marks of `once`, when its memory is full; set it to \
+                 locks and the results and marks of `once`, when its memory is full. If your \
+                 service has paid on it, first follow \"Redis has lost its data\" in \
+                 `lockruntime::guide::recovery`, or retries pay again. Then set the policy to \
                  noeviction, or use a separate server for locks"
             ),
             Self::TooOld { version } => write!(

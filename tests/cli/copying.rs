@@ -288,6 +288,47 @@ async fn sentinel_and_every_master_of_a_cluster_can_be_the_source() {
     }
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn one_run_waits_for_a_locked_key_and_for_the_outcome_of_a_running_attempt() {
+    on_redis_and_postgres(async |url, target| {
+        let server = RedisServer::start();
+        let source = manager_beside(&server, url);
+        store(&source, "locked", 1).await;
+        store(&source, "free", 2).await;
+        let guard = target.lock("locked").acquire().await.unwrap();
+        let (finish, may_finish) = tokio::sync::watch::channel(false);
+        let attempt = |key: &'static str, outcome: Result<u64, ()>| {
+            let mut may_finish = may_finish.clone();
+            let call = source.lock(key).once(DAY);
+            call.on_interrupted(lockruntime::OnInterrupted::Run)
+                .run(async move || {
+                    may_finish.wait_for(|it| *it).await.unwrap();
+                    outcome
+                })
+        };
+        let operator = async {
+            let have_started = || server.raw().keys("*}:m").len() == 2;
+            timing::until("both have started", timing::timeout(), have_started).await;
+            let [url, from] = [url.to_owned(), bare(&server)];
+            let run =
+                tokio::task::spawn_blocking(move || copy(&url, &from, &["--json", "--write"]));
+            let has_free = || async { target.result_ttl("free").await.unwrap().is_some() };
+            timing::until_async("the other key is copied", has_free).await;
+            finish.send_replace(true);
+            guard.release().await.unwrap();
+            run.await.unwrap()
+        };
+        let (output, ..) =
+            tokio::join!(operator, attempt("paid", Ok(3)), attempt("failed", Err(())));
+        assert_eq!(output.code, SUCCESS, "{url}: {output:?}");
+        assert_eq!(listed(&output), [""; 0]);
+        for (key, value) in [("locked", 1), ("paid", 3), ("failed", 0)] {
+            assert_eq!(store(target, key, 0).await, value, "{key}");
+        }
+    })
+    .await;
+}
+
 #[tokio::test]
 async fn a_locked_key_and_a_running_attempt_give_3_until_a_repeat_has_them() {
     on_each_backend(async |url, target| {
@@ -297,14 +338,14 @@ async fn a_locked_key_and_a_running_attempt_give_3_until_a_repeat_has_them() {
         store(&source, "free", 2).await;
         let guard = target.lock("locked").acquire().await.unwrap();
         for options in [&["--json"][..], &["--json", "--write"]] {
-            let output = copy(url, &bare(&server), options);
+            let output = copy(url, &bare(&server), &[options, &["--wait=100ms"]].concat());
             assert_eq!(output.code, NOT_HELD, "{url}: {output:?}");
             assert_eq!(listed(&output), ["locked locked"]);
             assert_eq!(counts(&output), json!({ "results": 1, "locked": 1 }));
             assert!(output.complaints.contains("repeat this command"));
         }
         assert!(
-            !copy(url, &bare(&server), &[])
+            !copy(url, &bare(&server), &["--wait=0s"])
                 .out
                 .contains("nothing to write")
         );
@@ -315,7 +356,7 @@ async fn a_locked_key_and_a_running_attempt_give_3_until_a_repeat_has_them() {
             .once(DAY)
             .on_interrupted(lockruntime::OnInterrupted::Run)
             .run(async || {
-                let output = copy(url, &bare(&server), &["--json", "--write"]);
+                let output = copy(url, &bare(&server), &["--json", "--write", "--wait=100ms"]);
                 assert_eq!(output.code, NOT_HELD, "{url}: {output:?}");
                 assert_eq!(listed(&output), ["running running"]);
                 assert!(is_about(target.mark_ttl("running").await.unwrap(), DAY));

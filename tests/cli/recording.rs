@@ -238,7 +238,7 @@ async fn a_locked_key_gives_3_and_the_others_are_recorded() {
     let locks = server.manager_builder().lease(DAY).build().unwrap();
     let _guard = locks.lock("boleto:1").acquire().await.unwrap();
     for (kind, count) in [("--interrupted", "marks"), ("--value=id", "results")] {
-        let options = [kind, "--write", "--json"];
+        let options = [kind, "--write", "--json", "--wait=100ms"];
         let output = record(&server.url(), "boleto:<id>", "id\n1\n2\n", &options);
         assert_eq!(output.code, NOT_HELD, "{output:?}");
         assert_eq!(counts(&output), json!({ count: 1, "locked": 1 }));

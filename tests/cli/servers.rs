@@ -53,6 +53,26 @@ fn doctor_finds_what_an_operator_should_check() {
 }
 
 #[test]
+fn doctor_still_warns_of_evicted_keys_after_the_policy_is_corrected() {
+    let server = RedisServer::with(Settings::default().append_only());
+    let raw = server.raw();
+    let set = |name, value| raw.run::<()>(&["CONFIG", "SET", name, value]);
+    raw.run::<()>(&["SET", "result", "1", "EX", "1000"]);
+    set("maxmemory-policy", "volatile-lru");
+    set("maxmemory", "1");
+    assert!(!raw.run::<bool>(&["EXISTS", "result"]));
+    set("maxmemory", "0");
+    set("maxmemory-policy", "noeviction");
+    let output = lockctl(&server.url(), &["doctor"]);
+    assert_eq!(output.code, PROBLEM, "{output:?}");
+    for words in ["has evicted", "`lockctl retire`"] {
+        assert!(output.out.contains(words), "{output:?}");
+    }
+    raw.run::<()>(&["CONFIG", "RESETSTAT"]);
+    assert_eq!(lockctl(&server.url(), &["doctor"]).code, SUCCESS);
+}
+
+#[test]
 fn doctor_checks_every_master_of_a_quorum() {
     let mut masters = Masters::start(3);
     masters.servers[1].kill();

@@ -145,8 +145,6 @@ fn record_only_succeeds_once_the_standbys_of_an_unchanged_primary_have_its_resul
     );
 
     // This run finds the result on the old primary, and then moves to one that lacks it.
-    link.cut(Close::Reset);
-    standby.promote();
     let mut sql = primary.sql(DATABASE);
     let last_token = "SELECT max(last) FROM lockruntime.locks";
     let before: u64 = sql.value(last_token);
@@ -156,6 +154,8 @@ fn record_only_succeeds_once_the_standbys_of_an_unchanged_primary_have_its_resul
             sql.value::<u64>(last_token) > before
         });
         primary.crash();
+        link.cut(Close::Reset);
+        standby.promote();
         run.join().unwrap()
     });
     assert_ne!(changed.code, 0, "{changed:?}");

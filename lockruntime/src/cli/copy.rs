@@ -43,6 +43,7 @@ pub(super) async fn copy(
     let plan = Plan {
         origin: Origin::Server,
         writes: arguments.write,
+        wait: arguments.wait,
         target: &to,
         lines: vec![("from", from.to_line())],
         source: from.to_json(),
@@ -66,6 +67,7 @@ pub(super) async fn copy(
         write_all,
     )
     .await;
+    restore.handle_postponed(Some(&source)).await;
     let errors = exported.map_or_else(|error| vec![explain_failure(&error)], |it| it.gaps);
     let explain = |error| format!("the source wasn't read completely: {error}");
     let mut gaps: Vec<_> = errors.iter().map(explain).collect();

@@ -8,11 +8,16 @@ use std::io;
 use serde_json::json;
 
 use super::render::{self, clean};
-use super::{NO_REPLY, Outcome, SUCCESS, Screen, Stop};
+use super::{NO_REPLY, Outcome, SUCCESS, Screen, Stop, USAGE_ERROR};
 use crate::backend::declaration::{DECLARATION_TRUST, DeclarationRequest};
 use crate::manager::LockManager;
 use crate::os::clock;
 use crate::report::explain;
+
+const CANNOT_RETIRE: &str = "nothing was retired, and calls with \"refuse\" still start there, \
+    because only one Redis and Sentinel have a declaration. To keep payments off this backend, stop \
+    every instance that uses it, and before you start them again, stop its servers or revoke your \
+    service's login";
 
 /// `lockctl init` and `lockctl retire`.
 pub(super) async fn change(
@@ -24,6 +29,8 @@ pub(super) async fn change(
     let before = locks.request_declaration(request).await?;
     if before.is_some() {
         confirm(locks, declares).await?;
+    } else if !declares {
+        return Err(Stop::Failed(CANNOT_RETIRE.to_owned(), USAGE_ERROR));
     }
     if screen.json {
         let (app, environment) = locks.system();
@@ -39,7 +46,7 @@ pub(super) async fn change(
     let Some(before) = before else {
         writeln!(
             screen.out,
-            "nothing to declare or retire: only one Redis and Sentinel have a declaration"
+            "nothing to declare: only one Redis and Sentinel have a declaration"
         )?;
         return Ok(SUCCESS);
     };

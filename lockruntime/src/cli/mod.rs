@@ -7,6 +7,7 @@ mod copy;
 mod database;
 mod declaration;
 mod doctor;
+mod hosts;
 mod interrupted;
 mod locks;
 mod names;
@@ -232,12 +233,15 @@ fn act(line: Arguments, screen: &mut Screen<'_>) -> Outcome {
             return sweep::sweep(database.url(), screen).await;
         }
         names::require(&line.storage).await?;
+        let is_about_declaration = matches!(line.command, Command::Init | Command::Retire);
+        if is_about_declaration {
+            names::require_agreement(&line.storage)?;
+        }
         let locks = manager(&line.storage)?;
         if !locks.has_storage() && line.command.is_about_marks() {
             return Err(Stop::Failed(NO_MARKS.to_owned(), USAGE_ERROR));
         }
         let database = line.command.database().map(str::to_owned);
-        let is_about_declaration = matches!(line.command, Command::Init | Command::Retire);
         if !locks.has_storage() && database.is_none() && !is_about_declaration {
             return Err(Stop::Failed(NO_STORAGE.to_owned(), USAGE_ERROR));
         }
@@ -247,6 +251,9 @@ fn act(line: Arguments, screen: &mut Screen<'_>) -> Outcome {
             return Err(Stop::Failed(NO_CLAIMS.to_owned(), USAGE_ERROR));
         }
         screen.advice = advice::for_run(&line.storage, locks.system());
+        if !is_about_declaration && !matches!(line.command, Command::Doctor { .. }) {
+            hosts::require_leader(&locks, screen).await?;
+        }
         match line.command {
             Command::Ls {
                 pattern,

@@ -1,5 +1,5 @@
 //! Refuses a command that lacks `app` or `env`, because under a guessed name every lock looks free
-//! and every payment looks settled.
+//! and every payment looks settled. Also refuses to declare or retire a place that has two names.
 
 use super::args::StorageArguments;
 use super::{MIN_WAIT, Stop, USAGE_ERROR, manager};
@@ -54,6 +54,32 @@ pub(super) async fn require(storage: &StorageArguments) -> Result<(), Stop> {
         message = format!("{message}. {found}");
     }
     Err(Stop::Failed(message, USAGE_ERROR))
+}
+
+/// Refuses an option that contradicts the URL. Other commands let the option win, but `init` and
+/// `retire` print no plan first, and would start or stop the payments of another deployment.
+pub(super) fn require_agreement(storage: &StorageArguments) -> Result<(), Stop> {
+    let Some(Ok(url)) = storage.url.as_deref().map(read_url) else {
+        return Ok(());
+    };
+    for (name, option, in_url) in [
+        ("app", &storage.app, &url.app),
+        ("env", &storage.env, &url.environment),
+    ] {
+        if let (Some(option), Some(in_url)) = (option, in_url)
+            && !option.is_empty()
+            && !in_url.is_empty()
+            && option != in_url
+        {
+            // Neither is quoted, because a mistyped URL can have a password in place of a name.
+            let message = format!(
+                "nothing was changed: --{name} differs from the {name} in the URL. Leave the option \
+                 out, and give a URL with the names that you mean"
+            );
+            return Err(Stop::Failed(message, USAGE_ERROR));
+        }
+    }
+    Ok(())
 }
 
 /// Whether any of the three places has the name. An empty one comes from a variable that isn't set.

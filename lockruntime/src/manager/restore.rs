@@ -28,7 +28,7 @@ use crate::stored::{LARGE_RESULT, MarkLabel, StoredResult};
 
 /// For how long a command that is killed keeps its keys locked. It outlasts the stall that
 /// `lockctl` waits for.
-pub(crate) const RESTORE_LEASE: Duration = Duration::from_secs(10);
+const RESTORE_LEASE: Duration = Duration::from_secs(10);
 
 /// What a key had before it was written.
 #[derive(Debug)]

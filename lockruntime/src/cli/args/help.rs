@@ -77,6 +77,9 @@ pub(super) const DOCTOR: &str = "\
 With --database, it also checks that this database has all migrations or within.sql, and warns if a
 row expired more than three days ago. On postgres://, it checks both without --database.
 
+If the URL of PostgreSQL has several hosts, it asks each one, and reports a second primary, a server
+of another cluster, and a host that doesn't answer.
+
 It only sees the server that a host name leads to now. A running manager of one Redis or a quorum
 looks its names up every 10 s. If the answer lacks the address of its connection, it compares the
 servers' INFO, and repeats that with a backoff of up to a minute. If two masters have different ids,
@@ -111,7 +114,9 @@ URL before the last `copy`, and `init` with the new one after it.
 
 It waits for the replicas, and for one more second. After that, no call with \"refuse\" starts
 there, while those that are running finish. Results, marks and plain locks stay, and `init` undoes
-it. The JSON is that of `init`.";
+it. It also works on a server whose memory is full. The JSON is that of `init`.
+
+PostgreSQL, a cluster and a quorum have no declaration, so there this command fails with code 2.";
 
 pub(super) const SWEEP: &str = "\
 You can run this beside your service, because it commits every 1,000 rows, and skips rows that a

@@ -34,14 +34,16 @@ Exit codes:
   1  the backend couldn't be reached, or the output couldn't be written
      (ls, results: the list is incomplete; watch: the backend never replied;
      copy, record: a key or a server failed, or the output was closed, so repeat the command;
-     init, retire: the replicas haven't confirmed the change, so repeat the command)
+     init, retire: the replicas haven't confirmed the change, so repeat the command),
+     or another host of the URL has replaced the primary of PostgreSQL that was found first
   2  invalid command line, no app or env, or a command that needs a backend on none://
-     (copy, record: or a refused source, target or file)
+     (copy, record: or a refused source, target or file; init, retire: or --app or --env differs
+     from the URL's; retire: or the backend has no declaration)
   3  show: the lock has no holder and no waiters
      forget: there is no stored result, so nothing was changed
      resolve: the key is locked or isn't in the expected state, so nothing was changed
      release: this owner no longer holds the lock, so nothing was done
-     copy, record: a key is locked or still running, so repeat the command; or the source is empty
+     copy, record: a key is still locked or running after --wait, or the source is empty
   4  doctor: there is a problem, or something couldn't be checked
 
 It waits about 5 s for a connection and for each reply, but fails at once if a connection is refused

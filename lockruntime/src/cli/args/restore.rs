@@ -7,10 +7,13 @@ use clap::Args;
 
 use crate::manager::LONGEST_TTL;
 
+const DEFAULT_WAIT: &str = "35s";
+
 /// What both commands do when they are repeated, and their report.
 const REPORT_HELP: &str = "\
-This never waits for a lock. With your service stopped, it never replaces a result either, so you
-can interrupt and repeat it. A killed run leaves a few keys locked for 10 s. Resolve marks only
+A key that is locked on the target, or whose attempt still runs on the source, is tried again after
+all others, for as long as --wait allows. With your service stopped, this never replaces a result, so
+you can interrupt and repeat it. A killed run leaves a few keys locked for 10 s. Resolve marks only
 after your last run, because a repeat undoes `resolve --not-done` and `forget`. On a Redis that is
 still in use, it can replace a late result that arrives within the same round trip; retries still
 don't run. It warns if the target evicts keys. If the target keeps refusing a large value, it gets
@@ -23,8 +26,8 @@ Exit codes:
   1  a key or a server failed, a Redis was replaced during the run (which only shows with +info),
      or the output was closed. Fix the cause, and repeat the command
   2  the command line, a backend or the file was refused, and nothing was written
-  3  a key is locked on the target, or an attempt is still running on the source and was copied as
-     a mark: repeat the command once its lease has ended. Or the source is empty
+  3  after --wait, a key is still locked on the target, or an attempt is still running on the source
+     and was copied as a mark: stop its instance, and repeat the command. Or the source is empty
 
 With --json, the report has `write`, `source`, `target`, `warnings`, `keys`, `counts`, `gaps` and
 `complete`. Each entry of `keys` has a `key`, its decoded `values`, the `startedAt` of a mark on the
@@ -34,8 +37,9 @@ and `hadResult`, `hadMark`, `expired`, `locked` and `failed`.";
 
 const COPY_HELP: &str = "\
 Without --write, this changes nothing, and prints what it would do. The target is the backend of
---url or LOCK_URL. Stop every instance that uses either side first, or retries pay again before
-their results arrive.
+--url or LOCK_URL. First stop every instance that uses either side, or retries pay again before their
+results arrive. They may only keep running if neither side is declared, and every function that pays
+has \"refuse\".
 
 It copies every result byte for byte with its remaining TTL, including the responses of the
 Idempotency-Key layer and the periods of jobs, and every mark. Its time grows with their number, but
@@ -131,6 +135,9 @@ pub(in crate::cli) struct CopyArguments {
     /// Write to the target, instead of only printing what would be done
     #[arg(long)]
     pub(in crate::cli) write: bool,
+    /// How long to wait for keys that are locked. The default outlasts the default lease
+    #[arg(long, default_value = DEFAULT_WAIT, value_parser = super::parse_duration)]
+    pub(in crate::cli) wait: Duration,
 }
 
 #[derive(Args, Debug)]
@@ -152,6 +159,9 @@ pub(in crate::cli) struct RecordArguments {
     /// Write to the backend, instead of only printing what would be done
     #[arg(long)]
     pub(in crate::cli) write: bool,
+    /// How long to wait for keys that are locked. The default outlasts the default lease
+    #[arg(long, default_value = DEFAULT_WAIT, value_parser = super::parse_duration)]
+    pub(in crate::cli) wait: Duration,
 }
 
 fn parse_ttl(text: &str) -> Result<Duration, String> {

@@ -77,6 +77,7 @@ pub(super) async fn record(
         ends: clock::now() + arguments.ttl,
     });
     restore.handle_all(entries).await;
+    restore.handle_postponed(None).await;
     restore.finish(Vec::new()).await
 }
 
@@ -193,6 +194,7 @@ fn describe<'a>(
     Plan {
         origin: Origin::File,
         writes: arguments.write,
+        wait: arguments.wait,
         target,
         lines: vec![
             ("from", file),

@@ -2,6 +2,10 @@
 //!
 //! Each key is handled alone, by a call that never replaces a result and never waits. So a run can
 //! stop anywhere, and its repeat does the rest.
+//!
+//! A key that is locked on the target, or whose attempt still runs on the source, is *postponed*:
+//! nothing is written for it, and the run tries it again after all other keys, until its `--wait`
+//! ends. Only the last try reports it, and copies a running attempt as a mark.
 
 mod identity;
 mod json;
@@ -40,6 +44,11 @@ const CONCURRENT_KEYS: usize = 256;
 /// on the target may be gone already, because the two servers are read one after the other.
 const LAST_MOMENTS: Duration = Duration::from_secs(1);
 
+/// The pause before the postponed keys are tried again.
+const RETRY_PAUSE: Duration = Duration::from_millis(50);
+/// A longer wait for postponed keys is announced.
+const QUIET_WAIT: Duration = Duration::from_secs(1);
+
 /// The error for a command that stops before its first write.
 pub(super) fn refuse(why: impl std::fmt::Display) -> Stop {
     Stop::Failed(format!("nothing was changed: {why}"), USAGE_ERROR)
@@ -51,6 +60,9 @@ pub(super) struct Restore<'a, 'screen> {
     identity: &'a Identity,
     origin: Origin,
     writes: bool,
+    wait: Duration,
+    /// `None` once the last try has begun.
+    postponed: Option<Vec<Entry>>,
     report: Report<'a, 'screen>,
 }
 
@@ -68,6 +80,8 @@ impl<'a, 'screen> Restore<'a, 'screen> {
             identity: plan.target,
             origin: plan.origin,
             writes: plan.writes,
+            wait: plan.wait,
+            postponed: Some(Vec::new()),
             report: Report::start(plan, screen)?,
         })
     }
@@ -76,14 +90,20 @@ impl<'a, 'screen> Restore<'a, 'screen> {
     pub(super) async fn handle_all(&mut self, entries: impl IntoIterator<Item = Entry>) -> bool {
         let size_of = |entry: &Entry| text_of(entry).map_or(0, |text| text.len());
         let goes_on = Cell::new(true);
-        for batch in split_by_size(entries, size_of) {
+        for mut batch in split_by_size(entries, size_of) {
+            if let Some(postponed) = &mut self.postponed {
+                postponed.extend(batch.extract_if(.., |entry| entry.is_running));
+            }
             // Calls that have started are always awaited, so that they leave no key locked.
-            let mut verdicts = stream::iter(&batch)
+            let mut verdicts = stream::iter(batch)
                 .take_while(|_| ready(goes_on.get()))
                 .map(|entry| handle(self.target, entry, self.origin, self.writes))
                 .buffer_unordered(CONCURRENT_KEYS);
             while let Some((entry, verdict)) = verdicts.next().await {
-                self.report.add(entry, &verdict);
+                match &mut self.postponed {
+                    Some(postponed) if verdict.handled == Handled::Locked => postponed.push(entry),
+                    Some(_) | None => self.report.add(&entry, &verdict),
+                }
                 if self.report.has_lost_output() || verdict.is_backend_failure() {
                     goes_on.set(false);
                 }
@@ -94,6 +114,62 @@ impl<'a, 'screen> Restore<'a, 'screen> {
             }
         }
         true
+    }
+
+    /// Tries the postponed keys until none is left. `source` is the server that the entries are from.
+    pub(super) async fn handle_postponed(&mut self, source: Option<&LockManager>) {
+        let start = clock::now();
+        let mut is_announced = false;
+        while !self.report.has_stopped_early()
+            && let Some(mut entries) = self.postponed.take()
+            && !entries.is_empty()
+        {
+            let waited = clock::now().since(start);
+            if waited < self.wait {
+                self.postponed = Some(Vec::new());
+                if waited >= QUIET_WAIT && !std::mem::replace(&mut is_announced, true) {
+                    self.report.announce_wait(entries.len(), self.wait);
+                }
+                clock::sleep(RETRY_PAUSE).await;
+            }
+            if let Some(source) = source {
+                entries = self.read_running_again(source, entries).await;
+            }
+            self.handle_all(entries).await;
+        }
+    }
+
+    /// Replaces the entry of each running attempt with what the source has by now.
+    async fn read_running_again(
+        &mut self,
+        source: &LockManager,
+        entries: Vec<Entry>,
+    ) -> Vec<Entry> {
+        let mut current = Vec::new();
+        let mut has_failed = false;
+        for entry in entries {
+            let key = match LockKey::as_listed(&entry.key) {
+                Some(key) if entry.is_running && !has_failed => key,
+                Some(_) | None => {
+                    current.push(entry);
+                    continue;
+                }
+            };
+            match source.read_entry(&key).await {
+                Ok(Some(newer)) => current.push(Entry {
+                    key: entry.key,
+                    ..newer
+                }),
+                // The attempt has ended without an effect, and has taken its mark back.
+                Ok(None) => self.report.add(&entry, &Verdict::new(Handled::Expired)),
+                // The key still counts as running, so the run can't succeed without another read.
+                Err(_) => {
+                    has_failed = true;
+                    current.push(entry);
+                }
+            }
+        }
+        current
     }
 
     /// Ends the report. `gaps` says why entries may have been missing.
@@ -127,17 +203,17 @@ fn text_of(entry: &Entry) -> Option<&Arc<[u8]>> {
     }
 }
 
-async fn handle<'e>(
+async fn handle(
     target: &LockManager,
-    entry: &'e Entry,
+    entry: Entry,
     origin: Origin,
     writes: bool,
-) -> (&'e Entry, Verdict) {
+) -> (Entry, Verdict) {
     let mut verdict = match (LockKey::as_listed(&entry.key), &entry.content) {
         (None, _) | (_, Content::Foreign) => Verdict::failed(Concern::ForeignOnSource),
         (_, Content::WithoutTtl(_)) => Verdict::failed(Concern::WithoutTtl),
         (Some(key), Content::Result(_) | Content::Mark) => {
-            let handled = try_handle(target, &key, entry, origin, writes).await;
+            let handled = try_handle(target, &key, &entry, origin, writes).await;
             handled.unwrap_or_else(|error| Verdict::failed(explain(&error)))
         }
     };

@@ -1,5 +1,7 @@
 //! What a run is about to do.
 
+use std::time::Duration;
+
 use serde_json::Value;
 
 use super::Identity;
@@ -9,6 +11,8 @@ use super::rules::Origin;
 pub(in crate::cli) struct Plan<'a> {
     pub(in crate::cli) origin: Origin,
     pub(in crate::cli) writes: bool,
+    /// For how long it waits for keys that are locked.
+    pub(in crate::cli) wait: Duration,
     pub(in crate::cli) target: &'a Identity,
     /// Lines about the entries, each with a label.
     pub(in crate::cli) lines: Vec<(&'static str, String)>,

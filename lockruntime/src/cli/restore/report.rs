@@ -4,10 +4,11 @@
 //! that it ran twice, and the command may be killed.
 
 use std::io;
+use std::time::Duration;
 
 use super::progress::Progress;
 use super::rules::{Concern, Verdict};
-use super::tally::Tally;
+use super::tally::{Tally, count_keys};
 use super::{Plan, json, text};
 use crate::backend::export::Entry;
 use crate::cli::render::clean;
@@ -55,6 +56,18 @@ impl<'a, 'screen> Report<'a, 'screen> {
         }
         self.has_listed = true;
         self.screen.out.flush()
+    }
+
+    pub(super) fn announce_wait(&mut self, keys: usize, limit: Duration) {
+        self.progress.erase(self.screen);
+        let message = format!(
+            "waiting up to {} for the locks on {}",
+            crate::report::time(limit),
+            count_keys(keys as u64)
+        );
+        if let Err(error) = complain(self.screen, &message) {
+            self.output_error.get_or_insert(error);
+        }
     }
 
     pub(super) fn has_lost_output(&self) -> bool {

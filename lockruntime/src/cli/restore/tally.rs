@@ -2,7 +2,6 @@
 
 use super::rules::{Concern, Handled, RAN_TWICE, Verdict};
 use crate::cli::{NO_REPLY, NOT_HELD};
-use crate::manager::restore::RESTORE_LEASE;
 
 /// Each count, with its name in JSON and its label.
 pub(super) const COUNTS: [(Handled, &str, &str); 7] = [
@@ -89,19 +88,18 @@ impl Tally {
         }
         if self.count(Handled::Locked) > 0 {
             let text = format!(
-                "{} couldn't be handled because of a lock on the target. Stop every instance that \
-                 uses it, wait until their leases have ended ({} s for a lockctl that was \
-                 interrupted), and repeat this command",
-                count_keys(self.count(Handled::Locked)),
-                RESTORE_LEASE.as_secs()
+                "{} couldn't be handled because of a lock on the target that has outlasted --wait. \
+                 Stop every instance that uses it, and repeat this command, with a --wait that is \
+                 longer than their leases",
+                count_keys(self.count(Handled::Locked))
             );
             obstacles.push((NOT_HELD, text));
         }
         if self.running > 0 {
             let text = format!(
                 "the source has a running attempt for {}, whose result may still come. Stop every \
-                 instance that uses the source, wait until their leases have ended, and repeat \
-                 this command",
+                 instance that uses the source, and repeat this command, with a --wait that is \
+                 longer than their leases",
                 count_keys(self.running)
             );
             obstacles.push((NOT_HELD, text));

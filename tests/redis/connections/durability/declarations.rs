@@ -449,6 +449,29 @@ async fn a_failover_right_after_init_keeps_the_declaration() {
 }
 
 #[test]
+fn retire_succeeds_on_a_full_server_once_its_replica_has_the_change() {
+    let (master, replica) = RedisServer::start_replicated();
+    master.raw().run::<()>(&["CONFIG", "SET", "maxmemory", "1"]);
+    assert!(run_lockctl(&master.url(), &["retire"]).starts_with("retired"));
+    assert_eq!(read_declaration(&replica), None);
+}
+
+#[test]
+fn init_and_retire_refuse_a_name_that_contradicts_the_url() {
+    let server = RedisServer::start_durable();
+    let other = format!("redis://{}?app={APP}&env=other", server.address());
+    for words in [["--env", ENVIRONMENT, "retire"], ["--app", "typo", "init"]] {
+        let ran = lockctl(&other, &words);
+        assert_eq!((ran.code, &*ran.out), (2, ""), "{ran:?}");
+        assert!(ran.complaints.contains(words[0]), "{ran:?}");
+    }
+    assert_eq!(server.raw().keys("*:}:k"), [wire::declaration()]);
+    let bare = format!("redis://{}?app={APP}", server.address());
+    let words = ["--app", APP, "--env", ENVIRONMENT, "retire"];
+    assert!(run_lockctl(&bare, &words).starts_with("retired"));
+}
+
+#[test]
 fn init_and_retire_fail_until_the_replica_has_their_change() {
     let (master, mut replica) = RedisServer::start_replicated();
     replica.pause();
@@ -481,7 +504,7 @@ async fn foreign_data_in_place_of_the_declaration_is_named_and_kept() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_cluster_needs_no_declaration() {
+async fn other_backends_need_no_declaration_and_cannot_be_retired() {
     let cluster = Cluster::with(&durable());
     let url = cluster.url_in(ENVIRONMENT);
     let locks = manager(&url);
@@ -489,9 +512,17 @@ async fn a_cluster_needs_no_declaration() {
         locks.scope(pay(id)).await.unwrap();
     }
     for url in [&url, "memory://?app=a&env=e", "none://?app=a&env=e"] {
-        for command in ["init", "retire"] {
-            assert!(run_lockctl(url, &[command]).starts_with("nothing to declare"));
-        }
+        assert!(run_lockctl(url, &["init"]).starts_with("nothing to declare"));
+    }
+    let port = tests::server::Port::claim();
+    let postgres = format!(
+        "postgres://app@127.0.0.1:{}/locks?app=a&env=e",
+        port.number()
+    );
+    for url in [&url, &postgres] {
+        let ran = lockctl(url, &["retire"]);
+        assert_eq!((ran.code, &*ran.out), (2, ""), "{ran:?}");
+        assert!(ran.complaints.contains("nothing was retired"), "{ran:?}");
     }
     for master in cluster.masters() {
         assert_eq!(master.keys("*:}:k"), [""; 0]);

@@ -380,6 +380,42 @@ fn doctor_reports_a_default_user_with_which_a_restart_drops_results() {
     }
 }
 
+#[test]
+fn doctor_says_that_it_could_not_check_the_default_user_unless_that_is_its_own() {
+    let server = RedisServer::start_durable();
+    let raw = server.raw();
+    let has_bug = raw
+        .attempt::<()>(&["ACL", "DRYRUN", "default", "PING"])
+        .is_ok();
+    raw.run::<()>(&[
+        "ACL", "SETUSER", "shop", "on", ">pw", "~*", "&*", "+@all", "-acl",
+    ]);
+    raw.run::<()>(&["ACL", "SETUSER", "default", "-acl"]);
+    let text = doctor(&server.url().replace("//", "//shop:pw@"));
+    assert_eq!(text.contains("+acl|dryrun"), has_bug, "{text}");
+    assert_eq!(text.contains("1 not checked"), has_bug, "{text}");
+    assert!(doctor(&server.url()).contains("no problems"));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn no_advice_corrects_a_setting_before_it_has_said_to_retire_the_server() {
+    for setting in [
+        "maxmemory-policy volatile-lru",
+        "appendonly no",
+        "appendfsync no",
+    ] {
+        let server = RedisServer::start_durable();
+        let (name, value) = setting.split_once(' ').unwrap();
+        server.raw().run::<()>(&["CONFIG", "SET", name, value]);
+        let error = assert_refused(&manager(&server.url()), 1).await;
+        for advice in [error, doctor(&server.url())] {
+            let steps = ["first run `lockctl retire`", "CONFIG SET"];
+            let [retire, correct] = steps.map(|step| advice.find(step));
+            assert!(retire.is_some() && retire < correct, "{advice}");
+        }
+    }
+}
+
 #[tokio::test]
 async fn doctor_advises_a_first_rewrite_but_passes_without_it() {
     let server = RedisServer::start_durable();

@@ -54,11 +54,13 @@ fn doctor_reports_sentinels_that_wait_too_long_for_the_default_lease() {
 }
 
 #[test]
-fn doctor_reports_a_long_node_timeout_where_it_may_read_it() {
+fn doctor_reports_a_long_node_timeout_or_that_it_may_not_read_it() {
     let (cluster, master, _) = start_cluster();
     let raw = cluster.servers()[master].raw();
     raw.run::<()>(&["CONFIG", "SET", "cluster-node-timeout", "60000"]);
     assert_eq!(list_problems(&cluster, "failover").len(), 1);
     raw.run::<()>(&["ACL", "SETUSER", "default", "-config"]);
-    assert_eq!(list_problems(&cluster, "failover"), [""; 0]);
+    let notes = list_problems(&cluster, "failover").concat();
+    assert!(notes.trim().starts_with("note"), "{notes}");
+    assert!(notes.contains("couldn't be read"), "{notes}");
 }

@@ -199,6 +199,16 @@ impl Endpoint {
         Some(self.login.supplier.as_ref()?.awaited()?.into())
     }
 
+    /// Whether connections currently log in as the user `default`, or not at all.
+    pub(super) fn is_of_default_user(&self) -> bool {
+        let supplied = self.login.supplier.as_ref().and_then(|it| it.latest());
+        let user = supplied
+            .as_ref()
+            .and_then(|it| it.credentials.user.as_deref());
+        let user = user.or(self.login.settings.username());
+        user.is_none_or(|user| user == "default")
+    }
+
     /// Whether user and password can change.
     pub(super) fn has_supplier(&self) -> bool {
         self.login.supplier.is_some()

@@ -131,6 +131,10 @@ impl SideConnection {
         &self.endpoint.address
     }
 
+    pub(crate) fn is_of_default_user(&self) -> bool {
+        self.endpoint.is_of_default_user()
+    }
+
     /// Whether the user has stated the settings of `fsync` for servers that hide them.
     pub(crate) fn is_fsync_stated(&self) -> bool {
         self.endpoint.is_fsync_stated

@@ -49,6 +49,7 @@ const LARGEST_BATCH: usize = 4_096;
 /// The pause before a batch is repeated for a reason that only time removes.
 const PAUSE: Duration = Duration::from_millis(20);
 const TOUCH: &str = include_str!("../scripts/touch.lua");
+const BARRIER: &str = include_str!("../scripts/barrier.lua");
 
 const BY_URL: &str = "Check INFO replication on the master and on each replica, and repair or stop \
     one that lags or hangs";
@@ -255,7 +256,7 @@ impl<'a> Batches<'a> {
         }
         // Invariant 2.
         match next().extract_error() {
-            Ok(Value::Int(1) | Value::Okay) => {}
+            Ok(Value::Int(1)) => {}
             Err(error) if has_last && !server_error::is_elsewhere(&error) => {
                 return Err(server_error::failed(address, error));
             }
@@ -425,7 +426,7 @@ fn build_write(written: &Written) -> redis::Cmd {
         command.arg(keys::marks(&written.record));
     } else {
         let [_, _, _, counter, _] = keys::of(&written.record);
-        command.arg("SET").arg(counter).arg(1).arg("PX").arg(1);
+        command.arg("EVAL").arg(BARRIER).arg(1).arg(counter);
     }
     command
 }

@@ -26,6 +26,12 @@ use crate::backend::{BackendError, BackendErrorKind};
 /// `lockctl doctor` has this phrase in each line that stops such calls. The runbook quotes it.
 pub(crate) const REFUSALS: &str = "Until then, calls with on_interrupted = \"refuse\" fail, unless their manager has \
      Durability::Provider or Off";
+/// The declaration survives an eviction and a restart from a snapshot, so payments resume as soon
+/// as the setting is corrected. This must therefore come before each such correction.
+pub(crate) const RETIRE_FIRST: &str = "If your service has paid on this server, results may be lost \
+    already, and correcting the setting lets their retries pay again. In that case, first run \
+    `lockctl retire`, or on a cluster stop your service, and follow \"Redis has lost its data\" in \
+    `lockruntime::guide::recovery`";
 pub(crate) const TURN_ON: &str = "run CONFIG SET appendonly yes";
 pub(crate) const WAIT: &str = "wait until INFO persistence shows aof_rewrite_in_progress:0, aof_rewrite_scheduled:0 and \
      aof_last_bgrewrite_status:ok, and only then change the configuration file, because a restart \
@@ -155,6 +161,11 @@ impl Verdict {
             }
             Some(File::Finished) | None => {}
         }
+        let caution = if changes_a_setting || self.file == Some(File::Missing) {
+            format!(" {RETIRE_FIRST}.")
+        } else {
+            String::new()
+        };
         let rest = if self.only_needs_time() {
             RETRY_REWRITE
         } else {
@@ -165,8 +176,8 @@ impl Verdict {
         };
         Some(format!(
             "{}, so it can lose results, and a retry would pay again. Calls with on_interrupted = \
-             \"refuse\" fail on such a master before their function starts. On each master and \
-             replica, {}. {rest}",
+             \"refuse\" fail on such a master before their function starts.{caution} On each \
+             master and replica, {}. {rest}",
             causes.join(" and "),
             steps.join(", ")
         ))
@@ -327,7 +338,13 @@ mod tests {
     fn the_advice_has_the_wait_between_config_set_and_the_file() {
         let verdict = read("aof_enabled:0 maxmemory_policy:volatile-lru", None).unwrap();
         let advice = verdict.describe_problem().unwrap();
-        let steps = [STOP_EVICTION, TURN_ON, "wait until", "configuration file"];
+        let steps = [
+            RETIRE_FIRST,
+            STOP_EVICTION,
+            TURN_ON,
+            "wait until",
+            "configuration file",
+        ];
         assert!(steps.map(|step| advice.find(step).unwrap()).is_sorted());
     }
 }

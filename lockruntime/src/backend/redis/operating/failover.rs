@@ -35,7 +35,7 @@ impl RedisShared {
         }
     }
 
-    /// Adds the settings that decide how long a failover takes, where we may read them.
+    /// Adds the settings that decide how long a failover takes.
     #[cfg_attr(
         not(all(feature = "cluster", feature = "sentinel")),
         allow(
@@ -51,16 +51,16 @@ impl RedisShared {
         match &master.source {
             #[cfg(feature = "cluster")]
             Source::Server(_) if master.is_in_cluster() => {
-                if let Some(timeout) = read_node_timeout(connection).await {
-                    add_timeout(info, NODE_TIMEOUT, timeout);
-                }
+                add_timeout(info, NODE_TIMEOUT, read_node_timeout(connection).await);
             }
             Source::Server(_) => {}
             #[cfg(feature = "sentinel")]
             Source::Master(sentinels) => {
-                if let Some(timeout) = sentinels.replicas.down_after() {
-                    add_timeout(info, "down-after-milliseconds", timeout);
-                }
+                add_timeout(
+                    info,
+                    "down-after-milliseconds",
+                    sentinels.replicas.down_after(),
+                );
                 // This is no warning, because it loses nothing.
                 if sentinels.replicas.count_candidates() == 1 {
                     let advice = "only one replica can be promoted. Keep two, because with one, calls \
@@ -87,8 +87,16 @@ async fn read_node_timeout(connection: &Connection) -> Option<Duration> {
 
 /// A lease is renewed after a third of it, so the rest is all that an outage can count on.
 #[cfg(any(feature = "cluster", feature = "sentinel"))]
-fn add_timeout(info: &mut ServerInfo, setting: &str, timeout: Duration) {
+fn add_timeout(info: &mut ServerInfo, setting: &str, timeout: Option<Duration>) {
     let lease = crate::options::Defaults::default().lease;
+    // This is only a note, because many providers hide the setting, and it loses no result.
+    let Some(timeout) = timeout else {
+        let note = format!(
+            "{setting} couldn't be read, so check yourself that the default lease of {lease:?} \
+             outlasts a failover; we recommend 5000"
+        );
+        return super::server_info::add_note(info, "failover", note);
+    };
     let found = format!("{setting} is {}", timeout.as_millis());
     if timeout.saturating_add(ELECTION) > lease * 2 / 3 {
         let result = format!(

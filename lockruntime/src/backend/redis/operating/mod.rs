@@ -15,8 +15,7 @@ use super::connect::Connection;
 use super::{CONNECT_LIMIT, RedisBackend, RedisShared, SNAPSHOT_TIMEOUT, keys};
 use crate::backend::declaration::DeclarationRequest;
 use crate::backend::{
-    BackendError, BackendErrorKind, Check, CheckState, InterruptedList, Inventory, Listing,
-    ServerInfo,
+    BackendError, BackendErrorKind, CheckState, InterruptedList, Inventory, Listing, ServerInfo,
 };
 use crate::health::{Finding, Health};
 use scan::Found;
@@ -138,13 +137,13 @@ impl RedisShared {
     async fn check_declaration(&self, info: &mut ServerInfo) {
         match self.request_declaration(DeclarationRequest::Read).await {
             Ok(Some(state)) => match state.note {
-                // Its state is `Good`, so that no script or program takes it for a problem.
-                Some(note) => info.checks.push(Check {
-                    is_note: true,
-                    ..Check::new("data", CheckState::Good, note)
-                }),
+                Some(note) => server_info::add_note(info, "data", note),
                 None => {
-                    let result = format!("declared for {}", state.names);
+                    let result = format!(
+                        "declared for {}. That doesn't show whether it has every result, because a \
+                         backup or a snapshot is declared too",
+                        state.names
+                    );
                     info.add("data", CheckState::Good, result);
                 }
             },

@@ -1,6 +1,7 @@
 //! Collects what an operator wants to know about one server: version, memory, persistence, replicas, clock, rights, and keys of
 //! locks that never expire.
 
+use std::fmt::Display;
 use std::time::Duration;
 
 use redis::{FromRedisValue, Value};
@@ -12,11 +13,11 @@ use crate::backend::redis::durability::fsync::{Fsync, SET_BOTH, SHOW_OR_STATE};
 use crate::backend::redis::durability::permissions::{WAIT_IS_REFUSED, may_wait};
 use crate::backend::redis::durability::promotion::is_watcher;
 use crate::backend::redis::durability::verdict::{
-    File, REFUSALS, RETRY_REWRITE, STOP_EVICTION, TURN_ON, Verdict, WAIT,
+    File, REFUSALS, RETIRE_FIRST, RETRY_REWRITE, STOP_EVICTION, TURN_ON, Verdict, WAIT,
 };
 use crate::backend::redis::info::{self, MEMORY, ROLE, VERSION};
 use crate::backend::redis::{keys, reply, server_error};
-use crate::backend::{BackendErrorKind, CheckState, Listing, ServerInfo};
+use crate::backend::{BackendErrorKind, Check, CheckState, Listing, ServerInfo};
 use crate::health::Finding;
 use crate::os::clock;
 
@@ -49,6 +50,9 @@ pub(super) async fn collect(
     match read_info(connection).await {
         Ok(text) => {
             add_info(&mut info, &text);
+            if has_once {
+                add_evictions(&mut info, &text);
+            }
             if has_once && info::field(&text, "aof_enabled") == Some("1") {
                 let mut side = SideConnection::beside(connection);
                 add_fsync(&mut info, &mut side).await;
@@ -76,6 +80,14 @@ pub(super) async fn collect(
     };
     info.add("expiry", state, result);
     info
+}
+
+/// Adds a note. Its state is `Good`, so that no script or program takes it for a problem.
+pub(super) fn add_note(info: &mut ServerInfo, topic: &'static str, text: String) {
+    info.checks.push(Check {
+        is_note: true,
+        ..Check::new(topic, Good, text)
+    });
 }
 
 pub(super) async fn read_info(connection: &Connection) -> Result<String, String> {
@@ -139,7 +151,7 @@ fn add_info(info: &mut ServerInfo, text: &str) {
     let full = is_full.then(|| {
         Finding::other(format!(
             "{usage}: the server is above its limit, so it may reject new locks; raise its \
-             maxmemory, or free some memory"
+             maxmemory, or free some memory. Don't turn eviction on, which deletes results"
         ))
     });
     let Some(verdict) = Verdict::read(text, None) else {
@@ -147,11 +159,15 @@ fn add_info(info: &mut ServerInfo, text: &str) {
     };
     let evicts = verdict.evicting_policy().map(|policy| {
         let risk = match evicts {
-            Some(evicts) => evicts.to_string(),
+            Some(_) => format!(
+                "maxmemory-policy {policy} evicts keys, including held locks, results and marks, \
+                 when the memory is full"
+            ),
             None => format!("maxmemory-policy {policy} evicts keys once the server has a limit"),
         };
         Finding::other(format!(
-            "{risk}; {STOP_EVICTION}, and then change the configuration file. {REFUSALS}"
+            "{risk}. {RETIRE_FIRST}. To correct it, {STOP_EVICTION}, and then change the \
+             configuration file. {REFUSALS}"
         ))
     });
     match unchecked(MEMORY) {
@@ -163,6 +179,27 @@ fn add_info(info: &mut ServerInfo, text: &str) {
     replicas(info, text, field("connected_slaves"));
 }
 
+/// The count outlasts the policy, so it still shows a loss after somebody has corrected that.
+fn add_evictions(info: &mut ServerInfo, text: &str) {
+    let (state, result) = match info::field(text, "evicted_keys") {
+        Some("0") => (
+            Good,
+            "none since its start, or since CONFIG RESETSTAT".to_owned(),
+        ),
+        Some(count) => (
+            Warning,
+            format!(
+                "the server has evicted {count} keys, which may include results and marks of any \
+                 age. If your service has paid on it, their retries pay again, so run `lockctl \
+                 retire`, or on a cluster stop your service, and follow \"Redis has lost its data\" \
+                 in `lockruntime::guide::recovery`. Afterwards, CONFIG RESETSTAT ends this warning"
+            ),
+        ),
+        None => (Unknown, format!("INFO doesn't show evicted_keys. {SHOW}")),
+    };
+    info.add("evictions", state, result);
+}
+
 fn describe_persistence(text: &str, file: Option<File>) -> (CheckState, String) {
     let field = |name| info::field(text, name);
     match (file, field("aof_last_write_status")) {
@@ -171,8 +208,8 @@ fn describe_persistence(text: &str, file: Option<File>) -> (CheckState, String) 
             format!(
                 "no append-only file (last snapshot: {}); the server loses its locks when it \
                  restarts, so two calls may run at the same time. It also loses the results and \
-                 marks of `once` since its last snapshot, so a retry may pay again. To keep them, \
-                 {TURN_ON}, and for payments {SET_BOTH}. Then {WAIT}. {REFUSALS}",
+                 marks of `once` since its last snapshot, so a retry may pay again. \
+                 {RETIRE_FIRST}. To keep them, {TURN_ON}, and for payments {SET_BOTH}. Then {WAIT}. {REFUSALS}",
                 field("rdb_last_bgsave_status").unwrap_or_default()
             ),
         ),
@@ -217,8 +254,8 @@ async fn add_fsync(info: &mut ServerInfo, side: &mut SideConnection) {
             Warning,
             format!(
                 "{settings}: a power failure can lose the latest results and marks, so a retry may \
-                 pay again. On each master and replica, {SET_BOTH}, and then change the \
-                 configuration file. {REFUSALS}"
+                 pay again. {RETIRE_FIRST}. On each master and replica, {SET_BOTH}, and then change \
+                 the configuration file. {REFUSALS}"
             ),
         ),
         Some(Fsync::Hidden) => (
@@ -278,9 +315,32 @@ pub(super) async fn check_default_user(
                               keep it `off` so that nobody can log in with it";
                 return info.add("default user", Warning, result);
             }
-            // This user may not ask, or the server can't tell.
-            Some(Err(_)) | None => return,
+            Some(Err(error)) => return add_unchecked_default_user(info, connection, &error).await,
+            None => return add_unchecked_default_user(info, connection, &"no reply").await,
         }
+    }
+}
+
+/// Says that the default user wasn't checked, unless that can't cost a result.
+async fn add_unchecked_default_user(
+    info: &mut ServerInfo,
+    connection: &Connection,
+    cause: &(dyn Display + Sync),
+) {
+    // The test lock checks the connection's own user.
+    if SideConnection::beside(connection).is_of_default_user() {
+        return;
+    }
+    // Without INFO, another check has already said that nothing is known of the file.
+    let text = read_info(connection).await.unwrap_or_default();
+    let is_before_7 = info::field(&text, "redis_version").is_some_and(|it| it.starts_with("6."));
+    if info::field(&text, "aof_enabled") == Some("1") && !is_before_7 {
+        let result = format!(
+            "couldn't check that the user `default` may write the locks' keys ({cause}). If it may \
+             not, Redis 7.0 and some other versions drop locks and results in a restart, and a retry \
+             pays again. Give this user +acl|dryrun, or run this command as an administrator"
+        );
+        info.add("default user", Unknown, result);
     }
 }
 
@@ -397,6 +457,7 @@ mod tests {
     fn state(text: &str, topic: &str) -> CheckState {
         let mut info = ServerInfo::of("here");
         add_info(&mut info, text);
+        add_evictions(&mut info, text);
         info.checks
             .iter()
             .find(|point| point.topic == topic)
@@ -436,7 +497,14 @@ mod tests {
 
     #[test]
     fn nothing_that_info_hides_is_good() {
-        for topic in ["version", "role", "memory", "persistence", "replicas"] {
+        for topic in [
+            "version",
+            "role",
+            "memory",
+            "persistence",
+            "replicas",
+            "evictions",
+        ] {
             assert_eq!(state("uptime_in_seconds:7\r\n", topic), CheckState::Unknown);
         }
     }
