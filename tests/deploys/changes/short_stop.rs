@@ -122,6 +122,9 @@ async fn a_move_to_postgres_keeps_the_layers_responses_fingerprints_and_expiries
         } else if step.starts_with("Run `lockctl copy") {
             let output = run_command(step, &old_url, &new_url);
             assert!(output.out.lines().last().unwrap().starts_with("done"));
+        } else if step.starts_with("Check with") {
+            let output = run_command(step, &old_url, &new_url);
+            assert!(output.out.ends_with("nothing to write\n"), "{output:?}");
         } else if step.starts_with("Resolve the marks") {
             let output = run_command(step, &old_url, &new_url);
             assert!(output.out.starts_with("no interrupted"), "{output:?}");

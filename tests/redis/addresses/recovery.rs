@@ -206,10 +206,12 @@ impl Incident {
 
     /// Runs a command of the page with the service's URL.
     fn run(&self, command: &str, more: &[&str]) -> Output {
+        let source = || format!("redis://{}", self.source.as_ref().unwrap().address());
         let fill_in = |word: &str| match word.trim_matches(['\'', '"']) {
-            "$SOURCE" | "$DROP" => format!("redis://{}", self.source.as_ref().unwrap().address()),
-            "$APP" | "payments" => APP.to_owned(),
-            "$ENV" | "prod" => ENVIRONMENT.to_owned(),
+            "$DROP" => source(),
+            "$SOURCE" => format!("{}?app={APP}&env={ENVIRONMENT}", source()),
+            "$APP" => APP.to_owned(),
+            "$ENV" => ENVIRONMENT.to_owned(),
             file @ ("charged.csv" | "unknown.csv") => {
                 self.files.path().join(file).display().to_string()
             }
@@ -290,8 +292,14 @@ impl Incident {
                 }
             }
             COPY | RECORD => {
+                // A payment that hangs on the source would use up the whole wait.
+                let wait = if self.hung.is_empty() {
+                    "--wait=35s"
+                } else {
+                    "--wait=0s"
+                };
                 for command in self.list_commands(step) {
-                    let output = self.run(command, &["--write"]);
+                    let output = self.run(command, &["--write", wait]);
                     if command.ends_with("retire") {
                         assert!(ends_with_line(&output, "retired"), "{output:?}");
                         continue;
