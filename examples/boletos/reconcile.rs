@@ -14,7 +14,7 @@ const LOOKUPS_PER_RUN: usize = 20;
 pub async fn run_job(locks: LockManager, bank: Bank) -> Result<(), ConfigError> {
     let job = locks.every("job:reconcile", Duration::from_secs(60));
     let work = move |run| reconcile(locks.clone(), bank.clone(), run);
-    job.run(work).await
+    job.until_success().run(work).await
 }
 
 async fn reconcile(locks: LockManager, bank: Bank, run: JobRun) -> Result<(), BankError> {

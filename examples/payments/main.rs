@@ -44,7 +44,7 @@ async fn serve(
     // Every replica starts the job, and one of them runs it each minute.
     let closings = locks.every("job:close-books", Duration::from_secs(60));
     // A run that outlasts its limit is cancelled, and its transaction rolls back.
-    let closings = closings.limit(Duration::from_secs(30));
+    let closings = closings.limit(Duration::from_secs(30)).until_success();
     let pool = db.clone();
     tokio::spawn(closings.run(move |run| bank::close_books(pool.clone(), run.period())));
 

@@ -34,7 +34,7 @@ const TAKE_NEXT: &str = "
 pub async fn run_job(locks: LockManager, db: PgPool, bank: Bank) -> Result<(), ConfigError> {
     let job = locks.every("job:payments", Duration::from_secs(60));
     let work = move |run| advance_due(db.clone(), bank.clone(), run);
-    job.run(work).await
+    job.until_success().run(work).await
 }
 
 pub async fn advance_due(db: PgPool, bank: Bank, run: JobRun) -> sqlx::Result<()> {

@@ -33,8 +33,9 @@
 //!
 //! - [Recipes](self::recipes): a cache, a token refresh, a migration, a semaphore, readers and
 //!   writers, a transfer, a script
-//! - [Jobs, leaders and consumers](self::background): scheduled work, elections, brokers and task
-//!   queues
+//! - [Scheduled jobs](self::jobs): cron and fixed intervals, attempts, a job's status, and running it
+//!   now
+//! - [Leaders and consumers](self::background): elections, brokers and task queues
 //! - [Other frameworks and hosts](self::frameworks): tonic, Rocket, GraphQL, WebSockets, AWS
 //!   Lambda, your own library
 //! - [Pay, cancel and expire](self::orders): an order that must not be cancelled while it may be paid
@@ -129,6 +130,7 @@ pages! {
 
     recipes: "guide/recipes",
     orders: "guide/orders",
+    jobs: "guide/jobs" if "cron" && "testing" && "web",
     background: "guide/background",
     frameworks: "guide/frameworks",
     pending: "guide/pending",

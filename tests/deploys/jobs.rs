@@ -5,7 +5,9 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, UNIX_EPOCH};
 
 use lockruntime::testing::TestLocks;
-use lockruntime::{JobRequest, JobRun, LockError, LockManager, OnInterrupted, distributed_lock};
+use lockruntime::{
+    Attempts, JobRequest, JobRun, LockError, LockManager, OnInterrupted, distributed_lock,
+};
 use tests::logs;
 use tests::lookups::Lookups;
 use tokio::sync::mpsc;
@@ -53,7 +55,7 @@ impl Journal {
 async fn start_period(length: Duration) -> (TestLocks, u64, Journal) {
     let process = TestLocks::new();
     let (sender, mut periods) = mpsc::unbounded_channel();
-    let job = process.manager().every("clock", length);
+    let job = process.manager().every("clock", length).until_success();
     let clock = tokio::spawn(job.run(move |run| ready(sender.send(run.period()))));
     periods.recv().await.unwrap();
     let period = periods.recv().await.unwrap();
@@ -71,7 +73,7 @@ pub(crate) fn warnings(key: &str, words: &str) -> Vec<String> {
 /// Spawns a job that records its start and its end, and takes this many seconds.
 fn spawn_job(process: &TestLocks, key: &'static str, journal: &Journal, seconds: u32) {
     let journal = journal.clone();
-    let job = process.manager().every(key, PERIOD);
+    let job = process.manager().every(key, PERIOD).until_success();
     tokio::spawn(job.run(move |_| work(journal.clone(), seconds)));
 }
 
@@ -98,7 +100,11 @@ async fn a_daily_job_with_an_offset_runs_once_a_day_at_that_time() {
     let (process, today, journal) = start_period(DAY).await;
     assert!(today.abs_diff(UNIX_EPOCH.elapsed().unwrap().as_secs() / DAY.as_secs()) <= 1);
     let own = journal.clone();
-    let job = process.manager().every("job:daily", DAY).offset(DAY / 8);
+    let job = process
+        .manager()
+        .every("job:daily", DAY)
+        .until_success()
+        .offset(DAY / 8);
     tokio::spawn(job.run(move |run| {
         own.add(&run.period().to_string());
         work(own.clone(), 90)
@@ -115,7 +121,10 @@ async fn a_run_that_outlasts_its_period_does_not_overlap_the_next() {
     for process in [process.another_process(), process] {
         let journal = journal.clone();
         let tokens = Arc::clone(&tokens);
-        let job = process.manager().every("job:overlap", PERIOD);
+        let job = process
+            .manager()
+            .every("job:overlap", PERIOD)
+            .until_success();
         tokio::spawn(job.limit(PERIOD * 2).run(move |run| {
             tokens.lock().unwrap().push(run.fencing_token());
             work(journal.clone(), 125)
@@ -155,7 +164,10 @@ async fn pay_all(run: JobRun, journal: Journal) -> Result<(), Failure> {
 async fn a_batch_that_overruns_stops_between_payments_and_continues_after_the_usual_pause() {
     let (process, period, journal) = start_period(PERIOD * 2).await;
     let own = journal.clone();
-    let job = process.manager().every("job:overrun", PERIOD * 2);
+    let job = process
+        .manager()
+        .every("job:overrun", PERIOD * 2)
+        .until_success();
     let job = job.limit(SECOND * 20);
     tokio::spawn(job.run(move |run| pay_all(run, own.clone())));
     sleep(SECOND * 190).await;
@@ -174,7 +186,10 @@ async fn a_deploy_stops_a_batch_between_payments_and_another_instance_pays_the_r
     let second = first.another_process();
     for process in [&first, &second] {
         let journal = journal.clone();
-        let job = process.manager().every("job:deployed", PERIOD * 2);
+        let job = process
+            .manager()
+            .every("job:deployed", PERIOD * 2)
+            .until_success();
         tokio::spawn(job.run(move |run| pay_all(run, journal.clone())));
         sleep(SECOND).await;
     }
@@ -196,7 +211,10 @@ async fn a_deploy_stops_a_batch_between_payments_and_another_instance_pays_the_r
 async fn a_job_that_keeps_failing_backs_off_until_its_period_ends() {
     let (process, period, journal) = start_period(PERIOD).await;
     let own = journal.clone();
-    let job = process.manager().every("job:failing", PERIOD);
+    let job = process
+        .manager()
+        .every("job:failing", PERIOD)
+        .until_success();
     tokio::spawn(job.run(move |_| {
         own.add("start");
         ready(Err("no printer"))
@@ -215,7 +233,10 @@ async fn an_hourly_job_runs_if_its_database_is_back_late_in_the_period() {
         let (process, period, journal) = start_period(DAY / 24).await;
         let own = journal.clone();
         let back = Instant::now() + SECOND * 60 * minute;
-        let job = process.manager().every("job:recovers", DAY / 24);
+        let job = process
+            .manager()
+            .every("job:recovers", DAY / 24)
+            .until_success();
         tokio::spawn(job.run(move |run| {
             let is_back = Instant::now() >= back;
             own.add(&format!("{} {is_back}", run.period()));
@@ -232,7 +253,10 @@ async fn an_hourly_job_runs_if_its_database_is_back_late_in_the_period() {
 async fn a_run_that_finishes_during_a_stall_in_its_leases_last_second_is_not_repeated() {
     let (process, _, journal) = start_period(PERIOD * 6).await;
     let own = journal.clone();
-    let job = process.manager().every("job:stalled", PERIOD * 6);
+    let job = process
+        .manager()
+        .every("job:stalled", PERIOD * 6)
+        .until_success();
     tokio::spawn(job.run(move |_| work(own.clone(), 29)));
     sleep(SECOND).await;
     process.cut();
@@ -248,7 +272,7 @@ async fn a_run_that_loses_its_lock_tells_its_clones_to_stop_and_one_that_returns
     let (process, _, journal) = start_period(DAY).await;
     let (sender, mut runs) = mpsc::unbounded_channel();
     let mut seconds = [u32::MAX].into_iter();
-    let job = process.manager().every("job:clones", DAY);
+    let job = process.manager().every("job:clones", DAY).until_success();
     let own = journal.clone();
     tokio::spawn(job.run(move |run| {
         sender.send(run).unwrap();
@@ -268,7 +292,7 @@ async fn a_second_schedule_or_a_leader_on_a_jobs_key_is_refused() {
     logs::listen();
     let process = TestLocks::new();
     let locks = process.manager();
-    let run = |job: JobRequest| job.run(|_| ready(Ok::<_, Failure>(())));
+    let run = |job: JobRequest<Attempts>| job.run(|_| ready(Ok::<_, Failure>(())));
     let start = async |job| {
         let task = tokio::spawn(run(job));
         sleep(SECOND).await;
@@ -277,13 +301,16 @@ async fn a_second_schedule_or_a_leader_on_a_jobs_key_is_refused() {
     let count = |key| warnings(key, "give each its own key").len();
     let mut firsts = Vec::new();
     for key in ["job:offsets", "job:periods", "job:led", "job:fine"] {
-        firsts.push(start(locks.every(key, DAY)).await);
+        firsts.push(start(locks.every(key, DAY).until_success()).await);
     }
     let _leadership = locks.leader("job:leads").campaign().unwrap();
     for job in [
-        locks.every("job:offsets", DAY).offset(DAY / 3),
-        locks.every("job:periods", DAY / 2),
-        locks.every("job:leads", DAY),
+        locks
+            .every("job:offsets", DAY)
+            .until_success()
+            .offset(DAY / 3),
+        locks.every("job:periods", DAY / 2).until_success(),
+        locks.every("job:leads", DAY).until_success(),
     ] {
         timeout(SECOND, run(job)).await.unwrap().unwrap_err();
     }
@@ -292,10 +319,18 @@ async fn a_second_schedule_or_a_leader_on_a_jobs_key_is_refused() {
     assert_eq!(keys.map(count), [1; 4]);
     assert!(firsts.iter().all(|first| !first.is_finished()));
 
-    start(locks.every("job:fine", DAY)).await;
-    start(TestLocks::new().manager().every("job:fine", DAY / 2)).await;
-    start(locks.every("job:replaced", DAY)).await.abort();
-    start(locks.every("job:replaced", DAY / 2)).await;
+    start(locks.every("job:fine", DAY).until_success()).await;
+    start(
+        TestLocks::new()
+            .manager()
+            .every("job:fine", DAY / 2)
+            .until_success(),
+    )
+    .await;
+    start(locks.every("job:replaced", DAY).until_success())
+        .await
+        .abort();
+    start(locks.every("job:replaced", DAY / 2).until_success()).await;
     assert_eq!(["job:fine", "job:replaced"].map(count), [0; 2]);
 }
 
@@ -307,7 +342,10 @@ async fn a_run_that_hangs_is_cancelled_after_its_grace_and_its_period_still_fini
     ] {
         let (process, _, journal) = start_period(SECOND * period).await;
         let own = journal.clone();
-        let job = process.manager().every(key, SECOND * period);
+        let job = process
+            .manager()
+            .every(key, SECOND * period)
+            .until_success();
         let job = job.limit(SECOND * period / 2);
         let mut seconds = [u32::MAX].into_iter();
         tokio::spawn(job.run(move |_| work(own.clone(), seconds.next().unwrap_or(1))));
@@ -341,7 +379,11 @@ async fn a_job_survives_a_panic_in_its_closure_its_future_its_error_and_its_dest
     let (process, _, journal) = start_period(DAY).await;
     let own = journal.clone();
     let mut count = 0;
-    let job = process.manager().every("job:panics", DAY).limit(SECOND);
+    let job = process
+        .manager()
+        .every("job:panics", DAY)
+        .until_success()
+        .limit(SECOND);
     tokio::spawn(job.run(move |_| {
         count += 1;
         assert!(count != 1, "in the closure");
@@ -371,7 +413,7 @@ async fn a_job_survives_a_panic_in_its_closure_its_future_its_error_and_its_dest
 async fn a_long_run_within_its_period_is_not_reported_as_stuck() {
     let (process, _, journal) = start_period(DAY).await;
     let own = journal.clone();
-    let job = process.manager().every("job:long", DAY);
+    let job = process.manager().every("job:long", DAY).until_success();
     tokio::spawn(job.run(move |_| work(own.clone(), 3_600)));
     sleep(SECOND * 3_601).await;
     assert_eq!(journal.seconds_of("end"), [3_600]);
@@ -382,7 +424,10 @@ async fn a_long_run_within_its_period_is_not_reported_as_stuck() {
 async fn without_a_limit_a_run_is_neither_cancelled_nor_told_to_stop() {
     let (process, _, journal) = start_period(PERIOD).await;
     let own = journal.clone();
-    let job = process.manager().every("job:unlimited", PERIOD);
+    let job = process
+        .manager()
+        .every("job:unlimited", PERIOD)
+        .until_success();
     tokio::spawn(job.run(move |run| {
         let journal = own.clone();
         async move {
@@ -401,7 +446,10 @@ async fn a_run_is_stuck_after_its_period_or_warn_after_whichever_is_longer() {
     for (key, period, stuck_after) in [("job:stuck-often", 100, 300), ("job:stuck-rare", 900, 900)]
     {
         let (process, _, journal) = start_period(SECOND * period).await;
-        let job = process.manager().every(key, SECOND * period);
+        let job = process
+            .manager()
+            .every(key, SECOND * period)
+            .until_success();
         tokio::spawn(job.run(move |_| work(journal.clone(), u32::MAX)));
         sleep(SECOND * (stuck_after - 1)).await;
         assert_eq!(warnings(key, ""), [""; 0]);
@@ -416,7 +464,10 @@ async fn an_outage_is_logged_once_and_delays_the_run_by_one_pause_at_most() {
     let cut_off = process.another_process();
     cut_off.cut();
     let own = journal.clone();
-    let job = cut_off.manager().every("job:outage", PERIOD * 6);
+    let job = cut_off
+        .manager()
+        .every("job:outage", PERIOD * 6)
+        .until_success();
     tokio::spawn(job.run(move |_| work(own.clone(), 1)));
     sleep(PERIOD * 3).await;
     cut_off.heal();
@@ -433,7 +484,10 @@ async fn a_killed_instance_does_not_cost_a_short_period_its_run() {
     let second = first.another_process();
     for process in [&first, &second] {
         let journal = journal.clone();
-        let job = process.manager().every("job:killed", SECOND * 20);
+        let job = process
+            .manager()
+            .every("job:killed", SECOND * 20)
+            .until_success();
         let seconds = if std::ptr::eq(process, &first) { 99 } else { 1 };
         tokio::spawn(job.run(move |_| work(journal.clone(), seconds)));
         sleep(SECOND / 10).await;
@@ -447,7 +501,10 @@ async fn a_killed_instance_does_not_cost_a_short_period_its_run() {
 async fn dropping_the_future_lets_the_step_finish_and_starts_no_other() {
     let (process, _, journal) = start_period(PERIOD).await;
     let own = journal.clone();
-    let job = process.manager().every("job:dropped", PERIOD);
+    let job = process
+        .manager()
+        .every("job:dropped", PERIOD)
+        .until_success();
     let job = job.run(move |run| pay_all(run, own.clone()));
     timeout(SECOND * 10, job).await.unwrap_err();
     sleep(PERIOD * 2).await;
@@ -460,7 +517,10 @@ async fn as_a_workers_server_it_ends_when_its_run_has_finished_the_period() {
     let (process, period, journal) = start_period(PERIOD).await;
     let other = process.another_process();
     let own = journal.clone();
-    let job = process.manager().every("job:worker", PERIOD);
+    let job = process
+        .manager()
+        .every("job:worker", PERIOD)
+        .until_success();
     let worker = |_stop| job.run(move |_| work(own.clone(), 13));
     let serving = process.manager().serve(sleep(SECOND), BUDGET, worker);
     serving.await.unwrap();
@@ -557,7 +617,7 @@ async fn a_job_that_can_never_run_returns_and_logs_an_error() {
     let only_within = LockManager::without_storage("billing", "test").unwrap();
     let masters = tests::masters::Masters::start(3);
     let quorum = LockManager::from_url(&masters.url()).unwrap();
-    let job = |period| locks.every("job:invalid", period);
+    let job = |period| locks.every("job:invalid", period).until_success();
     for (job, words) in [
         (job(Duration::ZERO), "between 1 ms and half a year"),
         (job(Duration::from_micros(999)), "got 999µs"),
@@ -566,9 +626,15 @@ async fn a_job_that_can_never_run_returns_and_logs_an_error() {
         (job(DAY).offset(DAY), "offset must be shorter"),
         (job(DAY).limit(Duration::ZERO), "limit is zero"),
         (job(DAY).lease(Duration::ZERO), "the lease must be between"),
-        (locks.every("", DAY), "invalid lock key"),
-        (only_within.every("job:invalid", DAY), "has no backend"),
-        (quorum.every("job:invalid", DAY), "doesn't support `once`"),
+        (locks.every("", DAY).until_success(), "invalid lock key"),
+        (
+            only_within.every("job:invalid", DAY).until_success(),
+            "has no backend",
+        ),
+        (
+            quorum.every("job:invalid", DAY).until_success(),
+            "doesn't support `once`",
+        ),
     ] {
         let job = job.run(|_| ready(Err("it has run")));
         let error = tests::timing::soon(words, job).await.unwrap_err();
@@ -585,7 +651,10 @@ async fn the_longest_period_and_an_endless_limit_work() {
     let process = TestLocks::new();
     let journal = Journal::new();
     let own = journal.clone();
-    let job = process.manager().every("job:long", DAY * 365 / 2);
+    let job = process
+        .manager()
+        .every("job:long", DAY * 365 / 2)
+        .until_success();
     tokio::spawn(job.limit(Duration::MAX).run(move |run| {
         assert!(!run.should_stop());
         work(own.clone(), 100)
@@ -598,7 +667,9 @@ async fn the_longest_period_and_an_endless_limit_work() {
 fn outside_a_runtime_the_error_asks_for_one() {
     use futures_util::FutureExt;
 
-    let job = LockManager::memory().every("job:no-runtime", DAY);
+    let job = LockManager::memory()
+        .every("job:no-runtime", DAY)
+        .until_success();
     let outcome = job.run(|_| ready(Ok::<_, Failure>(()))).now_or_never();
     let error = outcome.unwrap().unwrap_err();
     assert!(error.to_string().contains("tokio runtime"), "{error}");

@@ -12,6 +12,7 @@ mod payments;
 mod advice;
 mod banks;
 mod boletos;
+mod calendars;
 mod changes;
 mod consumer_example;
 mod elections;

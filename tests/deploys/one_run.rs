@@ -11,7 +11,9 @@ use tokio::sync::mpsc;
 pub(super) async fn run_once<E: Debug>(job: impl AsyncFnOnce(JobRun) -> Result<(), E>) {
     let (sender, mut runs) = mpsc::unbounded_channel();
     let scheduler = LockManager::memory();
-    let schedule = scheduler.every("job:test", Duration::from_secs(3600));
+    let schedule = scheduler
+        .every("job:test", Duration::from_secs(3600))
+        .until_success();
     let schedule = tokio::spawn(schedule.run(move |run| {
         let sender = sender.clone();
         async move {

@@ -225,7 +225,7 @@ async fn a_key_that_is_held_at_the_start_of_every_period_gets_its_turn() {
     pay(locks, &bank, "42", WEEK).await.unwrap_err();
     // The client takes its key before each period, and releases it five seconds into that period.
     let (sender, mut periods) = tokio::sync::mpsc::unbounded_channel();
-    let clock = locks.every("job:clock", MINUTE);
+    let clock = locks.every("job:clock", MINUTE).until_success();
     tokio::spawn(clock.run(move |_| std::future::ready(sender.send(()))));
     periods.recv().await.unwrap(); // The first run starts in the middle of a period.
     for minute in 0..40 {

@@ -173,7 +173,7 @@ async fn a_tenant_whose_id_is_a_period_gets_an_error_unless_the_job_has_its_own_
         let process = TestLocks::new();
         let locks = process.manager();
         let (sender, mut periods) = tokio::sync::mpsc::unbounded_channel();
-        let job = locks.every(job_key, DAY);
+        let job = locks.every(job_key, DAY).until_success();
         tokio::spawn(job.run(move |run| ready(sender.send(run.period()))));
         let tenant = periods.recv().await.unwrap();
         let mut charges = 0;

@@ -279,6 +279,7 @@ async fn a_healthy_service_with_a_job_a_leader_and_a_deploy_logs_none_of_these()
         let service = async |_stop| {
             let job = locks
                 .every("healthy-job", 10 * SECOND)
+                .until_success()
                 .run(|_| work("healthy-run"));
             let leader = locks.leader("healthy-leader").run(|_| work("healthy-step"));
             let (job, leader, ()) = tokio::join!(job, leader, locks.scope(payments));

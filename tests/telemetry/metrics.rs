@@ -64,11 +64,18 @@ async fn everything() {
             .await
             .unwrap_err();
     }
-    let job = locks.every("job:everything", timing::timeout());
+    let job = locks
+        .every("job:everything", timing::timeout())
+        .until_success();
     let job = tokio::spawn(job.run(|_| std::future::ready(Ok::<_, String>(()))));
     let is_finished = || meters::value(FINISHED, &["job:everything"]) > 0.0;
     timing::until("the job runs", timing::timeout(), is_finished).await;
     job.abort();
+    let calendar = locks.cron("job:calendar", "never", "UTC").attempts(1);
+    calendar
+        .run(|_| ready(Err("it has run")))
+        .await
+        .unwrap_err();
     let leader = locks.leader("leader:everything");
     let leader = tokio::spawn(leader.run(|_| ready(Err("it fails"))));
     let has_failed = || meters::value(FAILURES, &["leader:everything"]) > 0.0;
@@ -128,7 +135,10 @@ async fn a_jobs_gauge_shows_the_start_of_the_last_period_that_any_instance_has_f
     let locks = process.manager();
     let label = "template=\"job:gauge\"";
     let (sender, mut periods) = tokio::sync::mpsc::unbounded_channel();
-    let job = locks.every("job:gauge", HOUR).offset(HOUR / 4);
+    let job = locks
+        .every("job:gauge", HOUR)
+        .until_success()
+        .offset(HOUR / 4);
     tokio::spawn(job.run(move |run| {
         sender.send(run.period()).unwrap();
         std::future::ready(Err("it fails on this instance"))
@@ -222,6 +232,37 @@ async fn the_step_gauge_starts_with_the_term_and_stands_still_during_a_step() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_calendars_deadline_waits_for_a_long_run_and_stays_behind_once_it_has_given_up() {
+    const HOUR: f64 = 3_600.0;
+    const FRIDAY_AT_NINE: u64 = 1_804_237_200;
+    meters::count();
+    let start = std::time::UNIX_EPOCH + Duration::from_secs(FRIDAY_AT_NINE - 30);
+    let process = TestLocks::starting_at(start);
+    let job = process
+        .manager()
+        .cron("job:deadline", "0 9 * * MON-FRI", "UTC");
+    let mut outcomes = [Ok(()), Err("no printer")].into_iter();
+    tokio::spawn(job.attempts(1).run(move |_| {
+        let outcome = outcomes.next().unwrap();
+        async move {
+            sleep(Duration::from_hours(2)).await;
+            outcome
+        }
+    }));
+    for (seconds, hours_after_nine) in [
+        (1, 1.0),
+        (60, 54.0),
+        (2 * 3_600, 73.0),
+        (72 * 3_600, 72.0 + 600.0 / HOUR),
+    ] {
+        sleep(SECOND * seconds).await;
+        let deadline = read_gauge("lockruntime_job_deadline_timestamp_seconds", "job:deadline");
+        let expected = FRIDAY_AT_NINE as f64 + hours_after_nine * HOUR;
+        assert_eq!(deadline, Some(expected.round()), "{seconds}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn failed_runs_steps_and_terms_are_counted_and_a_returned_term_is_not() {
     meters::count();
     let process = TestLocks::new();
@@ -229,6 +270,7 @@ async fn failed_runs_steps_and_terms_are_counted_and_a_returned_term_is_not() {
     tokio::spawn(
         locks
             .every("failing:run", SECOND * 3_600)
+            .until_success()
             .run(|_| ready(Err("no"))),
     );
     tokio::spawn(locks.leader("failing:step").run(|_| ready(Err("no"))));
@@ -254,7 +296,10 @@ async fn work_that_is_refused_at_its_start_exports_the_gauge_that_its_alert_need
         (LockManager::memory(), "refused:setting"),
         (only_within, "refused:manager"),
     ] {
-        let job = locks.every(key, SECOND * 60).offset(SECOND * 60);
+        let job = locks
+            .every(key, SECOND * 60)
+            .until_success()
+            .offset(SECOND * 60);
         job.run(|_| ready(Err("it has run"))).await.unwrap_err();
         assert_eq!(
             read_gauge("lockruntime_job_period_seconds", key),

@@ -367,6 +367,7 @@ async fn jobs_leaders_and_skipped_calls_are_counted_and_keep_their_own_line() {
     tokio::spawn(
         locks
             .every("own:job", HOUR)
+            .until_success()
             .run(|_| ready(Ok::<_, String>(()))),
     );
     tokio::spawn(

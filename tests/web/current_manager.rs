@@ -54,7 +54,9 @@ async fn it_is_the_manager_of_a_job_or_a_leader() {
         sender.send(compare().await).unwrap();
         std::future::pending::<Result<(), LockError>>().await
     };
-    let job = locks.every("job:current", Duration::from_secs(3_600));
+    let job = locks
+        .every("job:current", Duration::from_secs(3_600))
+        .until_success();
     let leader = locks.leader("leader:current");
     let both = async {
         results.recv().await.unwrap().unwrap();

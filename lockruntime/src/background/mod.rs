@@ -14,12 +14,13 @@ mod job;
 mod leader;
 mod leadership;
 mod role;
-mod schedule;
 mod stop;
 mod task;
 mod term;
 
-pub use job::{JobRequest, JobRun};
+#[cfg(feature = "cli")]
+pub(crate) use job::STATUS_PREFIX;
+pub use job::{Attempts, JobRequest, JobRun, JobState, JobStatus};
 pub use leader::LeaderRequest;
 pub use leadership::Leadership;
 pub use term::LeaderTerm;

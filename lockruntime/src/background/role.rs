@@ -1,7 +1,6 @@
 //! What a loop uses its key for, and the error for a key with two uses.
 
 use std::sync::{Arc, Mutex, Weak};
-use std::time::Duration;
 
 use super::stop::Stop;
 use crate::error::ConfigError;
@@ -10,17 +9,18 @@ use crate::telemetry::{self, BackgroundEvent};
 
 /// Loops with the same key and the same role are replicas. Loops with different roles block each
 /// other, or take each other's periods for their own.
-#[derive(Clone, Copy, Debug, PartialEq)]
+#[derive(Clone, Debug, PartialEq)]
 pub(super) enum Role {
-    Job { period: Duration, offset: Duration },
+    /// A job with the schedule that has this text.
+    Job(String),
     Leader,
 }
 
 impl Role {
     /// Logs the error too, because the result of a spawned future is usually dropped.
-    pub(super) fn refuse(self, key: &'static str, reason: &str) -> ConfigError {
+    pub(super) fn refuse(&self, key: &'static str, reason: &str) -> ConfigError {
         let name = match self {
-            Self::Job { .. } => "job",
+            Self::Job(_) => "job",
             Self::Leader => "leader",
         };
         let error = ConfigError::new(format!("{name} {key:?} can't run: {reason}"));

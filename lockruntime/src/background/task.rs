@@ -42,13 +42,14 @@ pub(super) fn spawn_loop<F>(
 where
     F: Future<Output = Result<(), String>> + Send + 'static,
 {
-    let refuse = move |reason: String| role.refuse(key, &reason);
+    let refuse = |reason: String| role.refuse(key, &reason);
     let runtime = find_runtime(&locks).map_err(refuse)?;
     let stop = Stop::new(locks.clone(), owner);
-    let key_use = KeyUse::register(key, role, stop.clone()).map_err(refuse)?;
+    let key_use = KeyUse::register(key, role.clone(), stop.clone()).map_err(refuse)?;
     let task = async move {
         let _key_use = key_use;
-        locks.scope(start_loop(stop)).await.map_err(refuse)
+        let outcome = locks.scope(start_loop(stop)).await;
+        outcome.map_err(|reason| role.refuse(key, &reason))
     };
     Ok(runtime.spawn(telemetry::in_current_span(task)))
 }

@@ -89,12 +89,11 @@ impl LockManager {
         self.read_snapshot(key).await
     }
 
-    #[cfg(any(feature = "cli", feature = "transaction"))]
     pub(crate) async fn is_held(&self, key: &LockKey) -> Result<bool, LockError> {
         Ok(self.read_snapshot(key.clone()).await?.held.is_some())
     }
 
-    pub(super) async fn read_snapshot(&self, key: LockKey) -> Result<Snapshot, LockError> {
+    pub(crate) async fn read_snapshot(&self, key: LockKey) -> Result<Snapshot, LockError> {
         self.ask_about(key, |backend, record| backend.snapshot(record))
             .await
     }

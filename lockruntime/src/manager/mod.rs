@@ -13,7 +13,10 @@ mod naming;
 mod once_request;
 mod request_fingerprint;
 mod resolve;
-#[cfg(feature = "cli")]
+#[cfg_attr(
+    not(feature = "cli"),
+    expect(dead_code, reason = "only `lockctl` uses all of it")
+)]
 pub(crate) mod restore;
 mod results;
 mod serve;
@@ -83,7 +86,7 @@ use crate::watchdog::Watchdog;
 /// but a lock that is still held stays locked until its lease expires. So run a service in
 /// [`serve`](Self::serve), and end [a script](crate::guide::recipes#a-script) with a shutdown.
 ///
-/// Locks work on any executor, because the watchdog has its own runtime. Only `every`, `leader`,
+/// Locks work on any executor, because the watchdog has its own runtime. Only jobs, `leader`,
 /// `transaction`, stored HTTP responses and the idempotency layer's `wait` need a tokio runtime
 /// with timers.
 ///
@@ -117,7 +120,8 @@ use crate::watchdog::Watchdog;
 /// | Provide it to annotated functions | [`install`], [`scope`] |
 /// | Get the one that they would use | [`current`] |
 /// | Lock without the attribute | [`lock`], [`lock_all`] |
-/// | Run a scheduled job or a leader | [`every`], [`leader`] |
+/// | Run a scheduled job or a leader | `cron`, [`every`], [`leader`] |
+/// | See whether a job has run, or run it now | [`job_status`], [`run_job_now`] |
 /// | Let locked work finish if its caller is dropped | [`run_to_end`] |
 /// | Shut down | [`serve`], [`shutdown`], [`blocking_shutdown`] |
 /// | Notice a shutdown | [`is_shutting_down`], [`shutdown_requested`] |
@@ -132,6 +136,8 @@ use crate::watchdog::Watchdog;
 /// [`capabilities`]: Self::capabilities
 /// [`current`]: Self::current
 /// [`every`]: Self::every
+/// [`job_status`]: Self::job_status
+/// [`run_job_now`]: Self::run_job_now
 /// [`evict`]: Self::evict
 /// [`forget_result`]: Self::forget_result
 /// [`from_env`]: Self::from_env
@@ -610,6 +616,10 @@ impl LockManager {
     /// The start of every key, which has the names of the application and the environment.
     pub(crate) fn key_prefix(&self) -> &str {
         self.inner.naming.prefix()
+    }
+
+    pub(crate) fn host_name(&self) -> &str {
+        &self.inner.naming.host_name
     }
 
     pub(crate) fn default_lease(&self) -> Duration {

@@ -23,7 +23,7 @@ pub(crate) struct Naming {
     pub(crate) process: ProcessId,
     /// The channel for handoff messages to this manager.
     pub(crate) channel: Arc<str>,
-    host_name: Arc<str>,
+    pub(super) host_name: Arc<str>,
     process_name: Arc<str>,
     process_id: u32,
 }

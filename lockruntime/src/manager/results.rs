@@ -64,7 +64,6 @@ impl Write {
     }
 
     /// Makes the release keep the call's own mark.
-    #[cfg(feature = "cli")]
     pub(super) fn interrupt(&self, at: Moment) {
         self.call.begin(at);
         self.note_lock();

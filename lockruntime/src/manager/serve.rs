@@ -59,7 +59,7 @@ impl LockManager {
     /// ```
     ///
     /// For actix-web, pass `|stop| server.shutdown_signal(stop).run()`. A
-    /// [worker](crate::guide::background) passes its job, leader or consumer, while a
+    /// [worker](crate::guide::background#running-it) passes its job, leader or consumer, while a
     /// [task queue](crate::guide::background#a-task-queue) has to stop before the locks.
     ///
     /// 1. At the signal, [`is_shutting_down`](Self::is_shutting_down) becomes true. Requests still

@@ -57,6 +57,11 @@ pub(crate) fn write_for_unknown_request(json: Option<&[u8]>) -> Arc<[u8]> {
     write(Function::default(), UNKNOWN_REQUEST, json)
 }
 
+/// Writes the status of a scheduled job.
+pub(crate) fn write_job_status(json: &[u8]) -> Arc<[u8]> {
+    write(Function::JOB, "", Some(json))
+}
+
 /// The same result without its value.
 pub(super) fn without_value(text: &[u8]) -> Arc<[u8]> {
     let header = text.split_inclusive(|byte| *byte == b'\n').next();

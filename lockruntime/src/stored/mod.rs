@@ -21,7 +21,7 @@ use crate::options::OnInterrupted;
 use crate::os::clock::Moment;
 use effects::Effects;
 pub use format::FingerprintMatch;
-pub(crate) use format::{Mismatch, StoredValue, is_claim};
+pub(crate) use format::{Mismatch, StoredValue, is_claim, write_job_status};
 #[cfg(feature = "cli")]
 pub(crate) use format::{are_same_request, are_same_result, write_for_unknown_request};
 pub(crate) use function::Function;

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use crate::error::{ConfigError, LockError};
+use crate::error::{BackendErrorKind, ConfigError, LockError};
 use crate::token::FencingToken;
 
 /// Something that has happened to a job or a leader.
@@ -15,13 +15,30 @@ pub(crate) enum BackgroundEvent<'a> {
     },
     /// The work didn't start, because its lock failed.
     NotLocked(&'a LockError),
+    /// A request for a job's status has failed, which counts like a failed lock call.
+    StatusFailed(BackendErrorKind),
     /// This instance runs a job with periods of this length.
     JobScheduled(Duration),
     /// The period that started at this Unix time is finished, by any instance.
     PeriodFinished(Duration),
+    /// This instance has started a job with a calendar.
+    CalendarStarted {
+        schedule: &'a str,
+        next_due: &'a str,
+    },
+    /// A job with a calendar is late if it hasn't succeeded by this Unix time.
+    JobDeadline(Duration),
     JobFailed {
+        attempt: u32,
         period: u64,
         error: &'a str,
+    },
+    /// A job's last attempt has failed.
+    JobGaveUp {
+        attempt: u32,
+        period: u64,
+        error: &'a str,
+        until: &'a str,
     },
     /// A run has returned because it was told to, possibly with an error.
     JobStopped {

@@ -155,12 +155,30 @@ pub(super) fn background(key: &str, event: &BackgroundEvent<'_>) {
                 stored its result under the period's key; unless you have just switched from the \
                 attribute, give the job its own prefix, such as `job:`");
         }
+        BackgroundEvent::CalendarStarted { schedule, next_due } => {
+            log_line!(info, %key, schedule, next_due, "job is scheduled");
+        }
         BackgroundEvent::JobScheduled(_)
+        | BackgroundEvent::JobDeadline(_)
+        | BackgroundEvent::StatusFailed(_)
         | BackgroundEvent::PeriodFinished(_)
         | BackgroundEvent::IsLeading(_)
         | BackgroundEvent::StepFinished(_) => {}
-        BackgroundEvent::JobFailed { period, error } => {
-            log_line!(warn, %key, period, error, "job failed, so its period is still unfinished");
+        BackgroundEvent::JobFailed {
+            attempt,
+            period,
+            error,
+        } => {
+            log_line!(warn, %key, attempt, period, error, "job failed, so its period is still unfinished");
+        }
+        BackgroundEvent::JobGaveUp {
+            attempt,
+            period,
+            error,
+            until,
+        } => {
+            log_line!(error, %key, attempt, period, error, until, "job failed, and has given up \
+                until its next due time; to try again before that, use `lockctl jobs run KEY`");
         }
         BackgroundEvent::JobStopped {
             period,

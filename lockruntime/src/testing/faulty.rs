@@ -3,7 +3,7 @@
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use crate::backend::export::Entry;
+use crate::backend::export::{Entry, Export, Exported};
 use crate::backend::{
     AcquireReply, AcquireRequest, Backend, BackendError, BackendErrorKind, BoxFuture, Capabilities,
     DurabilityProof, HeartbeatReply, HeartbeatRequest, InterruptedList, Inventory, Listing,
@@ -286,6 +286,10 @@ impl Backend for FaultyBackend {
         self.call(INSPECTION, move |inner| {
             inner.replace_result(&record, replacement)
         })
+    }
+
+    fn export_results(&self, export: Export) -> BoxFuture<Result<Exported, BackendError>> {
+        self.call(INSPECTION, |inner| inner.export_results(export))
     }
 
     fn mark(&self, record: &str) -> BoxFuture<Result<Option<Duration>, BackendError>> {

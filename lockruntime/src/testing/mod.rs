@@ -5,7 +5,7 @@ mod replay;
 #[cfg(test)]
 mod tests;
 
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use tokio::runtime::{Handle, RuntimeFlavor};
 
@@ -29,7 +29,7 @@ pub use replay::Replay;
 ///
 /// | Task | Methods |
 /// |---|---|
-/// | Create a process | [`new`], [`with`] |
+/// | Create a process | [`new`], [`with`], [`starting_at`] |
 /// | Add a process on the same backend | [`another_process`], [`another_process_with`] |
 /// | Get its manager | [`manager`] |
 /// | Inject network faults | [`cut`], [`slow_down`], [`lose_replies`], [`lose_handoffs`] |
@@ -47,6 +47,7 @@ pub use replay::Replay;
 /// [`manager`]: Self::manager
 /// [`new`]: Self::new
 /// [`slow_down`]: Self::slow_down
+/// [`starting_at`]: Self::starting_at
 /// [`with`]: Self::with
 #[derive(Clone, Debug)]
 pub struct TestLocks {
@@ -65,6 +66,23 @@ impl TestLocks {
     #[must_use]
     pub fn new() -> Self {
         Self::with(|builder| builder).expect("the default settings can be used")
+    }
+
+    /// Like [`new`](Self::new), but the virtual clock starts at `time` instead of the machine's
+    /// time, so that you can test a [calendar](crate::guide::jobs#testing-a-job).
+    ///
+    /// All processes of a test share one clock, so call this before you create any other. Your own
+    /// calls of `SystemTime::now` still get the machine's time.
+    ///
+    /// # Panics
+    ///
+    /// Same as [`new`](Self::new), and if `time` is before 1970.
+    #[must_use]
+    pub fn starting_at(time: impl Into<SystemTime>) -> Self {
+        let time = time.into().duration_since(SystemTime::UNIX_EPOCH);
+        let time = time.expect("TestLocks can't start before 1970");
+        virtual_time::begin_at(u64::try_from(time.as_micros()).unwrap_or(u64::MAX));
+        Self::new()
     }
 
     /// Like [`new`](Self::new), with your own settings.

@@ -146,7 +146,7 @@ async fn a_job_with_a_new_key_or_period_runs_at_once() {
     for (key, period) in [("job:old", DAY), ("job:new", DAY), ("job:new", DAY * 2)] {
         let process = backend.another_process();
         let (sender, mut runs) = tokio::sync::mpsc::unbounded_channel();
-        let job = process.manager().every(key, period);
+        let job = process.manager().every(key, period).until_success();
         tokio::spawn(job.run(move |_| std::future::ready(sender.send(()))));
         sleep(SECOND).await;
         assert!(runs.try_recv().is_ok(), "{key} {period:?}");

@@ -52,7 +52,13 @@ async fn fail_with(url: &str) {
     }
     let fails = async {
         match std::env::args().nth(1).as_deref() {
-            Some("job") => drop(locks.every("job", timing::lease()).run(|_| work()).await),
+            Some("job") => drop(
+                locks
+                    .every("job", timing::lease())
+                    .until_success()
+                    .run(|_| work())
+                    .await,
+            ),
             Some("leader") => drop(locks.leader("leader").run(|_| work()).await),
             _ => assert!(locks.scope(pay(4_711)).await.is_err()),
         }

@@ -100,7 +100,7 @@ async fn play(scene: &str, locks: &LockManager) {
             assert_eq!(LockManager::memory().scope(option()).await, Some(()));
             unit().await;
         }
-        "job" => run_until_closed(locks.every("job", HOUR).run(|_| work())).await,
+        "job" => run_until_closed(locks.every("job", HOUR).until_success().run(|_| work())).await,
         "leader" => run_until_closed(locks.leader("leader").run(|_| work())).await,
         "returned" => {
             result().await.unwrap_err();

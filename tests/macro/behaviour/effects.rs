@@ -170,13 +170,16 @@ async fn the_period_of_a_job_takes_no_effect_and_no_mark() {
     let process = TestLocks::new();
     let locks = process.manager();
     let (tell, mut runs) = mpsc::unbounded_channel();
-    let job = locks.every("job:payouts", DAY).run(move |_| {
-        tell.send(()).unwrap();
-        async {
-            start_effect();
-            rerunning("payout", true, time_out()).await
-        }
-    });
+    let job = locks
+        .every("job:payouts", DAY)
+        .until_success()
+        .run(move |_| {
+            tell.send(()).unwrap();
+            async {
+                start_effect();
+                rerunning("payout", true, time_out()).await
+            }
+        });
     let job = tokio::spawn(job);
     runs.recv().await.unwrap();
     tokio::time::sleep(Duration::from_millis(100)).await;

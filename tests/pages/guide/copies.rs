@@ -6,13 +6,20 @@ use tests::page::Page;
 fn the_code_of_background_is_tested() {
     Page::read("lockruntime/src/docs/guide/background.md")
         .file("tests/pages/guide/services/worker.rs")
-        .skip_block("job:report:<day>")
-        .file("tests/pages/guide/code/batch.rs")
         .file("tests/deploys/flags.rs")
         .file("tests/deploys/term_tasks.rs")
         .file("tests/pages/guide/code/is_outage.rs")
         .file("tests/pages/guide/snippets.rs")
         .excerpt("examples/consumer/recipe.rs", "fn is_outage(", 9)
+        .assert_same();
+}
+
+#[test]
+fn the_code_of_jobs_is_tested() {
+    Page::read("lockruntime/src/docs/guide/jobs.md")
+        .skip_block("job:report:<day>")
+        .file("tests/pages/guide/services/worker.rs")
+        .file("tests/pages/guide/code/batch.rs")
         .assert_same();
 }
 

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use crate::backend::export::{Content, Entry};
-use crate::backend::{AcquireRequest, MarkLabel, Replaced, Replacement, StoredResult};
+use crate::backend::{AcquireRequest, Listing, MarkLabel, Replaced, Replacement, StoredResult};
 use crate::os::clock::Moment;
 use crate::token::OwnerToken;
 
@@ -101,6 +101,15 @@ impl AllAttempts {
             is_running: self.is_running(record, holder),
             ends: living().map(|mark| mark.until).max()?,
         })
+    }
+
+    pub(super) fn list_results(&self, listing: &Listing, now: Moment) -> Vec<Entry> {
+        let read = |(record, attempts): (&Arc<str>, &Attempts)| {
+            let kept = attempts.result.as_ref().filter(|kept| kept.until > now)?;
+            let key = listing.key_of(record)?;
+            Some(Entry::of_result(key, Arc::clone(&kept.text), kept.until))
+        };
+        self.by_record.iter().filter_map(read).collect()
     }
 
     pub(super) fn replace(

@@ -12,7 +12,7 @@ use std::future::ready;
 use std::sync::{Arc, Mutex, Weak};
 use std::time::Duration;
 
-use super::export::Entry;
+use super::export::{Entry, Export, Exported};
 use super::{
     AcquireReply, AcquireRequest, Backend, BackendError, BoxFuture, CallerConnection,
     CallerConnections, Capabilities, DurabilityProof, FindConnection, HeartbeatReply,
@@ -154,6 +154,15 @@ impl Backend for MemoryBackend {
     ) -> BoxFuture<Result<Replaced, BackendError>> {
         let replaced = lock(&self.store).replace_result(record, replacement, clock::now());
         Box::pin(ready(Ok(replaced)))
+    }
+
+    fn export_results(&self, export: Export) -> BoxFuture<Result<Exported, BackendError>> {
+        let page = lock(&self.store).list_results(&export.listing, clock::now());
+        Box::pin(async move {
+            // This only fails if the reader has stopped.
+            drop(export.pages.send(page).await);
+            Ok(Exported::default())
+        })
     }
 
     fn mark(&self, record: &str) -> BoxFuture<Result<Option<Duration>, BackendError>> {

@@ -583,6 +583,10 @@ impl Store {
         self.attempts.read(record, self.holder(record, now), now)
     }
 
+    pub(super) fn list_results(&self, listing: &Listing, now: Moment) -> Vec<export::Entry> {
+        self.attempts.list_results(listing, now)
+    }
+
     pub(super) fn replace_result(
         &mut self,
         record: &str,

@@ -38,6 +38,12 @@ pub(crate) fn begin() {
     SWITCH.set(begin.moment);
 }
 
+/// Like [`begin`], but the wall clock starts at this Unix time in microseconds.
+pub(crate) fn begin_at(wall: u64) {
+    begin();
+    BEGIN.set(BEGIN.get().map(|begin| Begin { wall, ..begin }));
+}
+
 /// The time since the switch. `None` on a thread with the machine's clock.
 #[expect(clippy::disallowed_methods, reason = "this is a place that reads time")]
 #[inline]

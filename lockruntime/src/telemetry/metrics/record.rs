@@ -130,6 +130,10 @@ pub(crate) fn event(event: &Event<'_>) {
 }
 
 pub(crate) fn backend_failure(lock: Subject<'_>, kind: BackendErrorKind) {
+    count_backend_failure(lock.template, kind);
+}
+
+fn count_backend_failure(template: &'static str, kind: BackendErrorKind) {
     let kind = match kind {
         BackendErrorKind::Foreign => "foreign",
         BackendErrorKind::NoQuorum => "no_quorum",
@@ -144,7 +148,8 @@ pub(crate) fn backend_failure(lock: Subject<'_>, kind: BackendErrorKind) {
         BackendErrorKind::Unreachable => "unreachable",
         BackendErrorKind::Undeclared | BackendErrorKind::Unsupported => "unsupported",
     };
-    count!("lockruntime_backend_failures_total", lock, "kind" => kind);
+    counter!("lockruntime_backend_failures_total", "template" => template, "kind" => kind)
+        .increment(1);
 }
 
 pub(crate) fn mismatch(template: &'static str, reason: &'static str) {
@@ -168,6 +173,13 @@ pub(crate) fn background(key: &'static str, event: &BackgroundEvent<'_>) {
                 start.as_secs_f64(),
             );
         }
+        BackgroundEvent::JobDeadline(time) => {
+            set(
+                "lockruntime_job_deadline_timestamp_seconds",
+                time.as_secs_f64(),
+            );
+        }
+        BackgroundEvent::StatusFailed(kind) => count_backend_failure(key, kind),
         BackgroundEvent::IsLeading(is_leading) => set("lockruntime_leading", is_leading.into()),
         BackgroundEvent::StepFinished(time) => {
             set(
@@ -175,11 +187,14 @@ pub(crate) fn background(key: &'static str, event: &BackgroundEvent<'_>) {
                 time.as_secs_f64(),
             );
         }
-        BackgroundEvent::JobFailed { .. } | BackgroundEvent::JobStopped { error: Some(_), .. } => {
+        BackgroundEvent::JobFailed { .. }
+        | BackgroundEvent::JobGaveUp { .. }
+        | BackgroundEvent::JobStopped { error: Some(_), .. } => {
             count_failure("run");
         }
         BackgroundEvent::LeaderFailed { kind, .. } => count_failure(kind),
         BackgroundEvent::Refused(_)
+        | BackgroundEvent::CalendarStarted { .. }
         | BackgroundEvent::KeyShared { .. }
         | BackgroundEvent::NotLocked(_)
         | BackgroundEvent::JobStopped { error: None, .. }

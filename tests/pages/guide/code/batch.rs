@@ -4,7 +4,7 @@ use lockruntime::distributed_lock;
 
 use super::{Failure, JobRun, bank};
 
-// Begin background.md
+// Begin jobs.md
 pub(super) async fn pay_all(run: &JobRun, due: &[u64]) -> Result<(), Failure> {
     use futures_util::{FutureExt, future::join_all};
 
@@ -38,4 +38,4 @@ async fn pay_out(id: u64) -> Result<(), Failure> {
     lockruntime::start_effect();
     bank::transfer(id, &format!("payout:{id}")).await // with the bank's idempotency key
 }
-// End background.md
+// End jobs.md

@@ -18,7 +18,7 @@ const LOOKUPS_PER_RUN: usize = 20;
 pub async fn run_job(locks: LockManager, bank: Bank) -> Result<(), ConfigError> {
     let job = locks.every("job:reconcile", seconds(60));
     let work = move |run| reconcile(locks.clone(), bank.clone(), run);
-    job.run(work).await
+    job.until_success().run(work).await
 }
 
 pub(crate) async fn reconcile(

@@ -1,6 +1,8 @@
 //! The worker, job, leaders and consumer of the guides, at the speed that a test has chosen. The
 //! library's default lease isn't scaled, so each sets its own.
 
+use lockruntime::JobRun;
+
 use crate::background::{
     Db, Feed, Message, Queue, apply, period, poll_feed, read_offset, run_recipe, write_period,
 };
@@ -10,7 +12,7 @@ use crate::steps::seconds;
 // Begin background.md
 use std::time::Duration;
 
-use lockruntime::{JobRun, LeaderTerm, LockError, LockManager, distributed_lock};
+use lockruntime::{LeaderTerm, LockError, LockManager, distributed_lock};
 use tokio::time::{sleep, timeout};
 
 type Failure = Box<dyn std::error::Error + Send + Sync>;
@@ -20,8 +22,8 @@ pub(crate) async fn main() -> Result<(), Failure> {
     tracing_subscriber::fmt().init(); // or failures are silent
     let locks = LockManager::from_env()?; // reads LOCK_URL
     let signal = lockruntime::web::shutdown_signal(); // SIGTERM or Ctrl-C
-    // On the page: let worker = locks.every("job:report", Duration::from_mins(15))
-    // On the page: .run(write_report);
+    // On the page: let worker = locks.leader("leader:feed").run_term(read_feed);
+    // On the page: // your own function, as below
     let worker = run_recipe(locks.clone()).map(Ok::<(), LockError>);
     let budget = seconds(20); // your supervisor must wait longer
     Ok(locks.serve(signal, budget, |_stop| worker).await?)
@@ -33,7 +35,7 @@ fn lease() -> Duration {
 }
 
 pub(crate) async fn schedule(locks: LockManager) {
-    // Begin background.md
+    // Begin jobs.md
     let worker = locks
         // On the page: .every("job:report", Duration::from_mins(15))
         .every("job:report", period())
@@ -43,8 +45,9 @@ pub(crate) async fn schedule(locks: LockManager) {
         .offset(read_offset())
         // Not on the page:
         .lease(lease())
+        .until_success()
         .run(write_report);
-    // End background.md
+    // End jobs.md
     worker.await.unwrap();
 }
 
