@@ -6,6 +6,7 @@ mod copying_faults;
 mod expiry;
 mod inspecting;
 mod interrupted;
+mod jobs;
 #[path = "../pages/lasting_results/mod.rs"]
 mod lasting_results;
 mod lists;

@@ -8,6 +8,7 @@ mod database;
 mod declaration;
 mod doctor;
 mod interrupted;
+mod jobs;
 mod locks;
 mod names;
 mod pattern;
@@ -276,6 +277,7 @@ fn act(line: Arguments, screen: &mut Screen<'_>) -> Outcome {
                 show::show(&locks, &key, value, database, screen).await
             }
             Command::Results(arguments) => results::list(&locks, &arguments, screen).await,
+            Command::Jobs { command } => jobs::jobs(&locks, command, screen).await,
             Command::Release { key, owner } => release::release(&locks, &key, &owner, screen).await,
             Command::Forget { key, .. } => release::forget(&locks, &key, database, screen).await,
             Command::Resolve {

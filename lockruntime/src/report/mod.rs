@@ -2,6 +2,7 @@
 
 mod commands;
 mod holders;
+pub(crate) mod jobs;
 mod marks;
 #[cfg(feature = "cli")]
 mod results;

@@ -62,7 +62,33 @@ Examples:
   lockctl results --count
   lockctl results 'invoice:*' --values --json | jq -r '.results[] | select(.value.user == 7) | .key'";
 
+pub(super) const JOBS: &str = "\
+Jobs that have failed or are overdue come first. A job is listed once an instance has started it,
+and until you forget it. `show KEY` has all of its status, and errors are in the log of its host.
+
+STATE describes the latest run. `not renewed` and `interrupted` mean that its process has died or
+lost its lock. `gave up` means that it was the last attempt for its due time. `overdue` means that no
+instance has started the job within two minutes of its next due time, by this machine's clock.
+
+`run` doesn't wait for the run. It also repeats a due time that has succeeded, and any number of
+requests during a run give one more.
+
+Exit code 1 also means that the list is incomplete. A job that has failed doesn't change the code.
+
+With --json, the output has `jobs`, `complete`, `gaps` and `readAt`. A job has `key`, `schedule`,
+`state` (waiting, running, unresponsive, succeeded, failed, reachedLimit, stopped or interrupted),
+`needsAttention`, `gaveUp`, `overdue`, `requested`, `attempt`, `maxAttempts`, `host`, `dueAt`,
+`startedAt`, `endedAt`, `lastSuccessAt`, `retryAt` and `nextDueAt`. Unknown values are null. `label`
+and `summary` are its key and its state for display.
+
+Examples:
+  lockctl jobs
+  lockctl jobs run job:report
+  lockctl jobs --json | jq -r '.jobs[] | select(.needsAttention) | .key'";
+
 pub(super) const SHOW: &str = "\
+With --json, `job` is the status of a scheduled job as in `jobs --help`. Other keys don't have it.
+
 With --json, `result` describes a stored result or claim as in `results --help`. It is null if there
 is none, or if it couldn't be read, which only fails the command with --value.
 

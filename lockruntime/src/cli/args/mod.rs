@@ -18,6 +18,8 @@ Examples:
   lockctl show boleto:42                           one lock's holder and queue
   lockctl show boleto:42 --value                   and its stored result's value
   lockctl results 'boleto:*'                       the stored results of `once`
+  lockctl jobs                                     scheduled jobs, and whether they have run
+  lockctl jobs run job:report                      run one now
   lockctl ls --database postgres://host/shop       include locks held by transactions
   lockctl --app billing --env staging ls           the locks of another app and environment
   lockctl release boleto:42 --owner 5f0c…          take it from a dead or stuck holder
@@ -32,13 +34,14 @@ Examples:
 Exit codes:
   0  success
   1  the backend couldn't be reached, or the output couldn't be written
-     (ls, results: the list is incomplete; watch: the backend never replied;
+     (ls, results, jobs: the list is incomplete; watch: the backend never replied;
      copy, record: a key or a server failed, or the output was closed, so repeat the command;
      init, retire: the replicas haven't confirmed the change, so repeat the command)
   2  invalid command line, no app or env, or a command that needs a backend on none://
      (copy, record: or a refused source, target or file)
   3  show: the lock has no holder and no waiters
      forget: there is no stored result, so nothing was changed
+     jobs run, jobs forget: no job has this key
      resolve: the key is locked or isn't in the expected state, so nothing was changed
      release: this owner no longer holds the lock, so nothing was done
      copy, record: a key is locked or still running, so repeat the command; or the source is empty
@@ -112,6 +115,12 @@ pub(super) enum Command {
     /// List and count the stored results of `once`
     #[command(after_long_help = help::RESULTS)]
     Results(ResultsArguments),
+    /// List the scheduled jobs with their latest runs, or ask for a run
+    #[command(after_long_help = help::JOBS)]
+    Jobs {
+        #[command(subcommand)]
+        command: Option<JobsCommand>,
+    },
     /// Like ls, but refresh until you press Ctrl-C
     Watch {
         /// Key pattern: `*` matches any text, and `?` matches one character
@@ -298,7 +307,8 @@ impl Command {
             | Self::Forget { database, .. }
             | Self::Doctor { database }
             | Self::Sweep { database } => database.url(),
-            Self::Release { .. }
+            Self::Jobs { .. }
+            | Self::Release { .. }
             | Self::Resolve { .. }
             | Self::Copy(_)
             | Self::Record(_)
@@ -310,6 +320,21 @@ impl Command {
             | Self::Completions { .. } => None,
         }
     }
+}
+
+/// What to do with one job.
+#[derive(Debug, Subcommand)]
+pub(super) enum JobsCommand {
+    /// Ask for a run with fresh attempts, which an instance starts within a minute
+    Run {
+        /// The job's key, as `lockctl jobs` lists it: job:report
+        key: String,
+    },
+    /// Delete the status of a job that you have removed from your service
+    Forget {
+        /// The job's key, as `lockctl jobs` lists it: job:report
+        key: String,
+    },
 }
 
 /// Which results to list, and how much of them.

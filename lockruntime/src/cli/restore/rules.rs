@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use crate::backend::export::{Content, Entry};
+use crate::background::STATUS_PREFIX;
 use crate::cli::resolve::EXPIRY_TOLERANCE;
 use crate::manager::restore::Found;
 use crate::stored::{StoredValue, are_same_request, are_same_result};
@@ -145,6 +146,10 @@ pub(super) fn judge(entry: &Entry, found: Found, origin: Origin) -> Verdict {
     match (&entry.content, found) {
         (Content::Foreign, _) => Verdict::failed(Concern::ForeignOnSource),
         (Content::WithoutTtl(_), _) => Verdict::failed(Concern::WithoutTtl),
+        // A job's status changes with each run, so a difference is no sign of a second one.
+        (_, Found::Result(_)) if entry.key.starts_with(STATUS_PREFIX) => {
+            Verdict::new(Handled::HadResult)
+        }
         (_, Found::Locked) => Verdict::new(Handled::Locked).with(Concern::Locked),
 
         (Content::Result(_), Found::Nothing) => Verdict::new(Handled::Result),

@@ -3,10 +3,11 @@
 use std::time::Duration;
 
 use crate::backend::{InterruptedKey, Snapshot};
+use crate::background::JobStatus;
 use crate::cli::database::Connection;
 use crate::cli::table_lock::TableLock;
 use crate::cli::transactions::{self, Transaction};
-use crate::cli::{NO_REPLY, NOT_HELD, SUCCESS, Stop};
+use crate::cli::{NO_REPLY, NOT_HELD, SUCCESS, Stop, jobs};
 use crate::manager::LockManager;
 use crate::report::ResultReport;
 use crate::schema::row::RowId;
@@ -21,6 +22,8 @@ pub(super) struct KeyState {
     /// The mark of an interrupted attempt.
     pub(super) mark: Option<InterruptedKey>,
     pub(super) database: InDatabase,
+    /// The status of the scheduled job with this key.
+    pub(super) job: Option<JobStatus>,
 }
 
 impl KeyState {
@@ -68,6 +71,7 @@ impl KeyState {
             details,
             mark,
             database,
+            job: fetch_job(locks, key).await?,
         })
     }
 
@@ -87,6 +91,15 @@ impl KeyState {
             NOT_HELD
         }
     }
+}
+
+async fn fetch_job(locks: &LockManager, key: &str) -> Result<Option<JobStatus>, Stop> {
+    if !locks.stores_results() {
+        return Ok(None);
+    }
+    // As with a result's details, a missing permission must not hide the lock.
+    let status = locks.read_job_status(&jobs::parse_key(locks, key)?).await;
+    Ok(status.unwrap_or_default())
 }
 
 /// What `--database` knows about a key.

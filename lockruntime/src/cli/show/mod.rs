@@ -8,7 +8,7 @@ use std::io;
 use super::interrupted::{self, write_marks_elsewhere};
 use super::locks::hint;
 use super::render::clean;
-use super::{NOT_HELD, Outcome, SUCCESS, Screen, advice, declaration};
+use super::{NOT_HELD, Outcome, SUCCESS, Screen, advice, declaration, jobs};
 use crate::manager::LockManager;
 use crate::report::{self, label};
 use fetch::KeyState;
@@ -38,7 +38,8 @@ pub(super) async fn show(
         )?;
     }
     let code = state.exit_code();
-    let found_nothing = code == NOT_HELD && state.result.is_none() && state.mark.is_none();
+    let found_nothing =
+        code == NOT_HELD && state.result.is_none() && state.mark.is_none() && state.job.is_none();
     if found_nothing && locks.has_storage() {
         // With a wrong name, a payment whose outcome is unknown looks like a healthy key.
         let (app, environment) = locks.system();
@@ -59,6 +60,9 @@ pub(super) async fn show(
         print::write_json(locks, key, &state, database, screen)?;
     } else {
         print::write_summary(locks, key, &state, database, screen)?;
+        if let Some(status) = &state.job {
+            jobs::write_status(key, status, screen)?;
+        }
         print::write_details(key, &state, screen)?;
         if found_nothing && locks.has_storage() {
             declaration::write_note(locks, screen).await?;

@@ -59,6 +59,9 @@ pub(super) fn write_json(
             left.map(report::is_forever).into(),
         );
     }
+    if let (Some(status), Some(fields)) = (&state.job, value.as_object_mut()) {
+        fields.insert("job".to_owned(), report::jobs::job(key, status));
+    }
     if let Some(fields) = value.as_object_mut().filter(|_| database.is_some()) {
         let all = state
             .database
