@@ -184,6 +184,57 @@ tests:
           - {labels: '{alertname="NoLeader", namespace="prod", template="feed"}', value: 1}
           - {labels: '{alertname="JobMissedAPeriod", namespace="gone", template="daily"}', value: 1}
           - {labels: '{alertname="NoLeader", namespace="gone", template="feed"}', value: 1}
+  # The deadline is an hour after the first due time without a success, and ten minutes after it once the job has given up.
+  - name: calendars are quiet over a weekend, for a month and before their first run, and loud if they give up
+    interval: 5m
+    input_series:
+      - series: 'lockruntime_job_deadline_timestamp_seconds{namespace="prod", job="worker", instance="a", template="weekdays"}'
+        values: '3600 262800x863 349200x40'
+      - series: 'lockruntime_job_deadline_timestamp_seconds{namespace="prod", job="worker", instance="cut off", template="weekdays"}'
+        values: '3600x904'
+      - series: 'lockruntime_job_deadline_timestamp_seconds{namespace="prod", job="worker", instance="a", template="monthly"}'
+        values: '3600 2682000x903'
+      - series: 'lockruntime_job_deadline_timestamp_seconds{namespace="prod", job="worker", instance="a", template="new"}'
+        values: '_x100 608400x804'
+      - series: 'lockruntime_job_deadline_timestamp_seconds{namespace="prod", job="worker", instance="a", template="removed"}'
+        values: '90000x10 stale'
+      - series: 'lockruntime_job_deadline_timestamp_seconds{namespace="prod", job="worker", instance="a", template="gives up"}'
+        values: '262800x864 259800x19 349200x19'
+      - series: 'up{namespace="prod", job="worker", instance="a"}'
+        values: '1x904'
+    promql_expr_test:
+      - expr: count(max_over_time(ALERTS{alertstate="firing"}[73h])) or vector(0)
+        eval_time: 72h9m
+        exp_samples: [{value: 0}]
+      - expr: count by (alertname, template) (ALERTS{alertstate="firing"})
+        eval_time: 72h12m
+        exp_samples:
+          - {labels: '{alertname="JobMissedAPeriod", template="gives up"}', value: 1}
+      - expr: count by (alertname, template) (ALERTS{alertstate="firing"})
+        eval_time: 74h
+        exp_samples: []
+  - name: all instances of two calendars are gone
+    interval: 5m
+    input_series:
+      - series: 'lockruntime_job_deadline_timestamp_seconds{namespace="prod", job="worker", instance="a", template="weekdays"}'
+        values: '262800x10 stale'
+      - series: 'lockruntime_job_deadline_timestamp_seconds{namespace="prod", job="worker", instance="a", template="monthly"}'
+        values: '2682000x10 stale'
+      - series: 'up{namespace="prod", job="worker", instance="a"}'
+        values: '1x10 stale'
+    promql_expr_test:
+      - expr: count(max_over_time(ALERTS{alertstate="firing"}[73h])) or vector(0)
+        eval_time: 72h59m
+        exp_samples: [{value: 0}]
+      - expr: count by (alertname, template) (ALERTS{alertstate="firing"})
+        eval_time: 73h2m
+        exp_samples:
+          - {labels: '{alertname="JobMissedAPeriod", template="weekdays"}', value: 1}
+      - expr: count by (alertname, template) (ALERTS{alertstate="firing"})
+        eval_time: 97h
+        exp_samples:
+          - {labels: '{alertname="JobMissedAPeriod", template="weekdays"}', value: 1}
+          - {labels: '{alertname="JobMissedAPeriod", template="monthly"}', value: 1}
   - name: a deploy removes a job and a leader
     interval: 1m
     input_series:

@@ -184,10 +184,12 @@ groups:
   # A job or a leader whose gauges vanish counts as removed while any target of its service is up, and otherwise as down, for a week.
   - name: background
     rules:
-      # The first gauge is the start of the last finished period, so 1.75 periods later, a quarter of the next period is left. The minimum
+      # For `every`, the first gauge is the start of the last finished period, so 1.75 periods later, a quarter of the next period is left. The minimum
       # of 10 minutes covers the scrape interval. That gauge is missing after a restart until a period finishes, so the rule looks back a
       # day. A job without any takes 0 once it is 10 minutes old.
       # If healthy runs take over three quarters of a period, raise the 1.75 to 1 plus their share of the period.
+      # For `cron`, the instances export the time by which a run must have succeeded. If they are all gone, their last one counts, but at
+      # most four days from then, because this rule would have forgotten a monthly job by its due time.
       - alert: JobMissedAPeriod
         expr: |
           time() - (
@@ -197,11 +199,17 @@ groups:
             max by (namespace, job, template) (lockruntime_job_period_seconds)
             or (max by (namespace, job, template) (last_over_time(lockruntime_job_period_seconds[7d])) unless on (namespace, job) up == 1)
           ), 600)
+          or time() > max by (namespace, job, template) (lockruntime_job_deadline_timestamp_seconds)
+          or (
+            time() > max by (namespace, job, template) (last_over_time(lockruntime_job_deadline_timestamp_seconds[7d]))
+            or max by (namespace, job, template) (last_over_time(lockruntime_job_deadline_timestamp_seconds[3d] offset 4d))
+              unless max by (namespace, job, template) (last_over_time(lockruntime_job_deadline_timestamp_seconds[4d]))
+          ) unless on (namespace, job) up == 1
         labels:
           severity: warning
         annotations:
           summary: The job {{ $labels.template }} is missing a period
-          description: "No instance has finished a run in the first three quarters of a period, or a new job hasn't finished its first run. Check that the workers are up, and search their logs for the job's key. If a healthy run just takes that long, raise this rule's threshold."
+          description: "The job has given up, no run has succeeded in time, or all of its instances are gone. Run lockctl jobs, check that the workers are up, and search their logs for the job's key."
           runbook: lockruntime/src/docs/operating.md#jobmissedaperiod
       # The reconciling job of guide/once.md sets both gauges on the instance that ran it. The other instances keep their older counts,
       # so this takes the count with the newest timestamp. It looks back a week, because that instance may have restarted or gone since.
