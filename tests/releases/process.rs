@@ -17,7 +17,7 @@ pub(crate) const BOTH_DIRECTIONS: [[Version; 2]; 2] =
     [[Peer::released, Peer::today], [Peer::today, Peer::released]];
 
 pub(crate) struct Peer {
-    _process: Child,
+    process: Child,
     commands: ChildStdin,
     answers: Receiver<String>,
     last_command: String,
@@ -35,10 +35,23 @@ impl Peer {
         Self::start(&program.expect("tests/releases/run sets this"), storage)
     }
 
+    /// Like [`today`](Self::today), on any backend, and without a database for transactions.
+    pub(crate) fn today_at(url: &str) -> Self {
+        Self::spawn(Command::new(env!("CARGO_BIN_EXE_peer")), url)
+    }
+
+    pub(crate) fn id(&self) -> u32 {
+        self.process.id()
+    }
+
     fn start(program: &str, storage: &Storage) -> Self {
         let mut command = Command::new(program);
-        command.env("LOCK_URL", storage.url());
         command.envs(storage.database.iter().map(|it| ("DATABASE_URL", it.url())));
+        Self::spawn(command, &storage.url())
+    }
+
+    fn spawn(mut command: Command, url: &str) -> Self {
+        command.env("LOCK_URL", url);
         command.stdin(Stdio::piped()).stdout(Stdio::piped());
         let mut process = Child::start(command).expect("the program is built");
         let commands = process.pipes().stdin.take().expect("a pipe");
@@ -47,7 +60,7 @@ impl Peer {
         let mut lines = output.lines().map_while(Result::ok);
         std::thread::spawn(move || lines.try_for_each(|line| answer.send(line)));
         Self {
-            _process: process,
+            process,
             commands,
             answers,
             last_command: String::new(),

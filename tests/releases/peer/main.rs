@@ -7,6 +7,7 @@ mod api;
 mod declarations;
 mod http;
 mod invoices;
+mod jobs;
 mod keys;
 mod lasting;
 mod locks;
@@ -64,6 +65,20 @@ async fn main() {
             ["migrate", url] => transaction::migrate(url).await,
             ["try-within", id] => within::try_lock(&manager, id).await,
             ["claim", id, ending] => within::claim(&manager, id, ending).await,
+            ["job", key, schedule, work, journal] => {
+                jobs::start(&manager, key, schedule, work, journal)
+            }
+            ["many-jobs", count, journal] => jobs::start_many(&manager, count, journal),
+            #[cfg(feature = "unreleased")]
+            ["job-until", key, schedule, work, state] => {
+                jobs::run_until(&manager, key, schedule, work, state).await
+            }
+            #[cfg(feature = "unreleased")]
+            ["request-job", key] => jobs::request(&manager, key).await,
+            ["shut-down"] => {
+                manager.shutdown(Duration::from_secs(20)).await;
+                "stopped".into()
+            }
             _ => panic!("unknown command: {line}"),
         };
         println!("{answer}");
