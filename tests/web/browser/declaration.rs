@@ -83,7 +83,7 @@ async fn a_new_server_only_gets_a_line_that_opens_and_is_dimmed_in_an_outage() {
     assert_eq!(page.evaluate("$('loss').hidden"), true);
     assert_eq!(page.evaluate("$('undeclared').offsetHeight < 30"), true);
     page.click("#undeclared summary");
-    assert_eq!(page.text("#note code"), "lockctl init --help");
+    page.until_text("#note code", "lockctl init --help");
     assert!(!page.text("#note").contains('`'));
 
     // The page's server keeps its last list, so a new page gets that note during the outage.

@@ -3,6 +3,7 @@
 mod chromium;
 mod declaration;
 mod hosts;
+mod jobs;
 mod layout;
 mod lists;
 mod rows;

@@ -16,13 +16,28 @@ const MAX_PAUSE: Duration = Duration::from_secs(5);
 const RECENT_SCANS: usize = 5;
 
 /// The pause that earlier scans still require.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(super) struct Budget {
+    max_pause: Duration,
     recent: VecDeque<Duration>,
     pause_ends: Option<Moment>,
 }
 
+impl Default for Budget {
+    fn default() -> Self {
+        Self::new(MAX_PAUSE)
+    }
+}
+
 impl Budget {
+    pub(super) fn new(max_pause: Duration) -> Self {
+        Self {
+            max_pause,
+            recent: VecDeque::new(),
+            pause_ends: None,
+        }
+    }
+
     /// How long the next scan has to wait.
     pub(super) fn wait(&self, now: Moment) -> Duration {
         self.pause_ends.map_or(Duration::ZERO, |end| end.since(now))
@@ -34,6 +49,6 @@ impl Budget {
         self.recent.push_front(took);
         self.recent.truncate(RECENT_SCANS);
         let cost = self.recent.iter().copied().fold(took, Duration::min);
-        self.pause_ends = Some(now + MAX_PAUSE.min(cost * PAUSE_FACTOR));
+        self.pause_ends = Some(now + self.max_pause.min(cost * PAUSE_FACTOR));
     }
 }

@@ -3,6 +3,7 @@
 mod budget;
 mod data_loss;
 mod hosts;
+mod jobs;
 mod scanner;
 mod seen;
 
@@ -18,6 +19,7 @@ use crate::backend::Released;
 use crate::manager::LockManager;
 use crate::report::{self, explain};
 use crate::token::OwnerToken;
+use jobs::JobReader;
 use scanner::Scanner;
 
 const PAGE: &str = concat!(
@@ -25,6 +27,7 @@ const PAGE: &str = concat!(
     "<script>\n'use strict';\n",
     include_str!("elements.js"),
     include_str!("declaration.js"),
+    include_str!("jobs.js"),
     include_str!("marks.js"),
     // This one comes last, because it starts the page.
     include_str!("page.js"),
@@ -48,6 +51,11 @@ const POLICY: &str = "default-src 'none'; script-src 'unsafe-inline'; style-src 
 /// Click a key to see its holders and its queue. Holders that stopped renewing and then vanished
 /// stay on the page for 15 minutes, but it only notices them while it is open. It doesn't show the
 /// locks of `within`.
+///
+/// If your service has jobs, the page has the table of `lockctl jobs`, with failures first. Click a
+/// job for its exact times, and for the command that runs it now. Finding the jobs takes a pass over
+/// all stored results, so the server pauses for five seconds after each, or for nine times as long
+/// as it took, up to five minutes. The table shows its own age, and is dimmed after 20 seconds.
 ///
 /// If Redis loses a declaration that the page has seen, a red banner says when that happened. The
 /// interrupted attempts that you had read before then stay in the list, but **only until you reload
@@ -116,11 +124,13 @@ impl Dashboard {
     /// Returns the router, with the page at `/`. You can serve this router directly, or nest it in
     /// another router.
     pub fn into_router(self) -> Router {
+        let job_reader = JobReader::new(self.locks.clone());
         let scanner = Scanner::new(self.locks, self.may_release, self.searches_elsewhere);
         let router = Router::new()
             .route("/", get(page))
             .route("/locks", get(locks))
             .route("/interrupted", get(interrupted))
+            .route("/jobs", get(jobs).with_state(job_reader))
             .route("/lock", get(lock))
             .route("/release", post(release))
             .with_state(scanner);
@@ -152,6 +162,11 @@ async fn locks(State(scanner): State<Scanner>) -> Response {
 async fn interrupted(State(scanner): State<Scanner>) -> Response {
     let list = scanner.interrupted().await;
     answer(list.map(|list| Json(&*list).into_response()))
+}
+
+/// The status of each job.
+async fn jobs(State(reader): State<JobReader>) -> Response {
+    answer(reader.update().await.map(Json))
 }
 
 #[derive(Deserialize)]

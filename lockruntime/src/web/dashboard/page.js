@@ -34,10 +34,8 @@ function time(ms) {
   return Math.floor(s / 86400) + ' d ' + Math.floor(s % 86400 / 3600) + ' h';
 }
 
-function ago(moment) {
-  const ms = since(moment);
-  return (ms < 60000 ? Math.floor(ms / 1000) + ' s' : time(ms)) + ' ago';
-}
+const wholeTime = ms => ms < 60000 ? Math.floor(ms / 1000) + ' s' : time(ms);
+const ago = moment => wholeTime(since(moment)) + ' ago';
 
 // Returns the body, or throws an error whose message is for the operator.
 async function request(path, limitMs, options) {
@@ -258,6 +256,7 @@ function forgetOtherSystem(update) {
   set($('state'), 'unknown');
   renderLocks();
   forgetMarks();
+  forgetJobs();
 }
 
 async function pollLocks() {
@@ -403,6 +402,7 @@ function renderAges() {
     else set(shown.status, shown.readAt ? '' : 'reading…', 'faint');
   }
   renderMarksAge();
+  renderJobsAge();
 }
 
 async function repeat(poll) {
@@ -415,6 +415,7 @@ async function repeat(poll) {
 function applyFilter() {
   renderLocks();
   renderMarks();
+  renderJobs();
   // This survives a reload, and keeps a customer's key out of the URL.
   history.replaceState({ filter: $('filter').value }, '');
 }
@@ -436,3 +437,4 @@ setInterval(renderAges, 250);
 renderLocks();
 repeat(pollLocks);
 repeat(pollDetails);
+repeat(pollJobs);

@@ -239,6 +239,8 @@ fn to_options(systems: &BTreeSet<(String, String)>) -> Vec<String> {
     clippy::disallowed_methods,
     reason = "the backend finishes a scan even if its page is closed, so it must be counted"
 )]
-fn spawn<T: Send + 'static>(scan: impl Future<Output = T> + Send + 'static) -> JoinHandle<T> {
+pub(super) fn spawn<T: Send + 'static>(
+    scan: impl Future<Output = T> + Send + 'static,
+) -> JoinHandle<T> {
     tokio::spawn(scan)
 }
