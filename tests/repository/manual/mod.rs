@@ -51,6 +51,7 @@ fn rustdoc_pages() -> Vec<(String, PathBuf)> {
         Some((format!("guide::{name}"), rest.split('"').next()?))
     });
     let others = [
+        ("guide", "README"),
         ("distributed_lock", "attribute"),
         ("testing", "testing"),
         ("transaction", "transaction_module"),

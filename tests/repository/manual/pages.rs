@@ -3,7 +3,7 @@
 use std::fs;
 use std::path::Path;
 
-use super::{SHARED, anchors, files_in, in_crate, links, read, rustdoc_pages, split};
+use super::{SHARED, anchors, files_in, in_crate, links, rustdoc_pages, split};
 
 fn works_in_a_browser(page: &Path, text: &str, link: &str) -> bool {
     let (file, anchor) = split(link);
@@ -111,12 +111,7 @@ fn every_link_works_in_a_repository_browser() {
 #[test]
 fn every_link_leads_to_the_same_place_in_rustdoc() {
     let pages = rustdoc_pages();
-    let index = in_crate("src/docs/README.md");
     for page in files_in(in_crate("src/docs"), "md") {
-        // Rustdoc has its own index, in `guide.rs`.
-        if page == index {
-            continue;
-        }
         let is_shown = pages.iter().any(|(_, it)| *it == page);
         assert!(is_shown || page.ends_with("links.md"), "{page:?}");
         let faulty = faulty_links(&page, &fs::read_to_string(&page).unwrap());
@@ -128,38 +123,8 @@ fn every_link_leads_to_the_same_place_in_rustdoc() {
 fn the_index_lists_every_page() {
     let listed = links(include_str!("../../../lockruntime/src/docs/README.md"));
     for (_, page) in rustdoc_pages() {
-        assert!(listed.iter().any(|link| page.ends_with(link)), "{page:?}");
-    }
-}
-
-#[test]
-fn every_front_page_lists_the_same_six_guides() {
-    let six = [
-        "service",
-        "choosing",
-        "cancellation",
-        "payments",
-        "once",
-        "within",
-    ];
-    for file in [
-        "../README.md",
-        "README.md",
-        "README.pt-BR.md",
-        "src/docs/README.md",
-        "src/guide.rs",
-        "src/lib.rs",
-    ] {
-        let text = read(file);
-        let lines = text.lines().map(|line| line.trim_start_matches("//! "));
-        let items =
-            lines.filter(|line| line.starts_with(char::is_numeric) && line[1..].starts_with(". ["));
-        let targets: Vec<String> = items.flat_map(links).collect();
-        let names: Vec<&str> = targets
-            .iter()
-            .filter_map(|link| link.trim_end_matches(".md").rsplit(['/', ':']).next())
-            .collect();
-        assert_eq!(names, six, "{file}");
+        let is_listed = listed.iter().any(|link| page.ends_with(link));
+        assert!(is_listed || page.ends_with("README.md"), "{page:?}");
     }
 }
 

@@ -25,7 +25,7 @@ type Outcome = Result<(), Box<dyn std::error::Error>>;
 fn main() -> Outcome {
     match std::env::args().nth(1).as_deref() {
         Some("readme_turns") => readme_turns::main(),
-        Some("readme_first") => readme::main(),
+        Some("readme_first" | "readme_job") => readme::main(),
         Some("readme_with_log") => {
             tracing_subscriber::fmt::init();
             readme::main()

@@ -1,4 +1,4 @@
-//! The README's service, and the function of its last step.
+//! The README's service, its job, and its function that pays once.
 
 // Begin README.md
 use axum::extract::Path;
@@ -14,6 +14,8 @@ async fn pay(Path(id): Path<u64>) -> Result<String, LockError> {
 #[tokio::main]
 pub(crate) async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let locks = lockruntime::LockManager::from_env()?; // reads LOCK_URL
+    // Not on the page:
+    start_job_if_asked(&locks);
     let app = axum::Router::new()
         .route("/boletos/{id}/pay", axum::routing::post(pay))
         // Once a handler has its lock, it finishes even if its client disconnects.
@@ -28,6 +30,21 @@ pub(crate) async fn main() -> Result<(), Box<dyn std::error::Error>> {
     Ok(())
 }
 // End README.md
+
+fn start_job_if_asked(locks: &lockruntime::LockManager) {
+    if std::env::args().all(|argument| argument != "readme_job") {
+        return;
+    }
+    // Begin README.md
+    tracing_subscriber::fmt().init(); // or a job's errors are silent
+    // Every five seconds, so that you can watch it. "0 3 * * *" is every night at 03:00.
+    let job = locks.cron("job:report", "*/5 * * * * *", "Europe/Berlin");
+    tokio::spawn(job.attempts(3).run(|run| async move {
+        println!("writing the report, attempt {}", run.attempt());
+        Ok::<_, std::io::Error>(())
+    }));
+    // End README.md
+}
 
 pub(crate) mod once {
     use super::{LockError, Path, distributed_lock};
