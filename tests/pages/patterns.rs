@@ -17,6 +17,10 @@ async fn export_orders(db: &Database, shop: u64) -> Result<String, Failure> {
     let orders = db.read_all_orders(shop).await?;
     Ok(orders.join("\n"))
 }
+// End recipes.md
+
+// Begin read_write.md
+// On the page: use lockruntime::distributed_lock; type Failure = Box<dyn std::error::Error + Send + Sync>;
 
 #[distributed_lock(key = "catalog:<shop>", access = "read", wait = "30s")]
 async fn read_catalog(files: &Files, shop: u64) -> Result<Catalog, Failure> {
@@ -30,7 +34,9 @@ async fn publish_catalog(files: &Files, shop: u64, catalog: Catalog) -> Result<(
     files.put(shop, "products.json", catalog.products).await?;
     files.put(shop, "prices.json", catalog.prices).await
 }
+// End read_write.md
 
+// Begin several_permits.md
 use std::time::Duration;
 
 use lockruntime::{LockError, LockManager};
@@ -49,7 +55,7 @@ async fn export_all_shops(locks: &LockManager, db: &Database) -> Result<String, 
         orders = db.read_all_shops() => Ok(orders?.join("\n")),
     }
 }
-// End recipes.md
+// End several_permits.md
 
 const SECOND: Duration = Duration::from_secs(1);
 
@@ -261,4 +267,13 @@ fn the_count_of_permits_is_tested() {
         include_str!("../../lockruntime/src/docs/guide/recipes.md").contains(&format!("`{count}`"))
     );
     assert!(include_str!("patterns.rs").contains(&format!("    {count}\n}}")));
+}
+
+#[test]
+fn the_code_of_the_recipes_is_tested() {
+    for recipe in ["read_write", "several_permits"] {
+        tests::page::Page::read(&format!("examples/recipes/{recipe}.md"))
+            .file("tests/pages/patterns.rs")
+            .assert_same();
+    }
 }

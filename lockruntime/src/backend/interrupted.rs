@@ -45,8 +45,8 @@ pub struct InterruptedKey {
     /// The remaining TTL of the key's newest mark, at the time when the list read it. When it ends,
     /// a retry runs the function again.
     pub remaining: Duration,
-    /// When the key's newest attempt started, by the clock of its process. This is `None` for a
-    /// mark of `lockctl record`, or of a release before 0.3.
+    /// When the key's newest attempt started, by the clock of its process. This is `None` if the
+    /// mark has no start, like one of `lockctl record`.
     pub started: Option<SystemTime>,
     /// When the mark ends. Unlike `remaining`, this stays true while a scan or its caller goes on.
     pub(crate) ends: Moment,

@@ -62,8 +62,7 @@ fn each_install_line_keeps_the_warnings_and_all_commands_of_lockctl() {
     let defaults = manifest.lines().find(|line| line.starts_with("default ="));
     assert!(defaults.unwrap().contains("tracing"));
     let pages = [
-        include_str!("../../../README.md"),
-        include_str!("../../../lockruntime/README.pt-BR.md"),
+        include_str!("../../../lockruntime/src/docs/guide/payments.md"),
         include_str!("../../../lockruntime/src/docs/guide/within.md"),
         include_str!("../../../lockruntime/src/docs/settings.md"),
         include_str!("../../../lockruntime/src/docs/operating.md"),
@@ -122,14 +121,14 @@ mod transfers {
     use super::ledger;
     use super::transfer::{PayError, transfer};
 
-    // Begin recipes.md
+    // Begin deposit.md
     #[distributed_lock(key = "deposit:<user>:<key>", once = "forever", fingerprint = cents, wait = "5s", on_interrupted = "refuse")]
     #[distributed_lock(key = "account:<user>", wait = "5s")]
     async fn deposit(user: i64, key: &str, cents: u32) -> Result<i64, PayError> {
         let _effect = lockruntime::start_effect();
         ledger::add_money(user, cents).await
     }
-    // End recipes.md
+    // End deposit.md
 
     #[tokio::test]
     async fn deposits_and_transfers_exclude_each_other_and_each_request_counts_once() {

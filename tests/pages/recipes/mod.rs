@@ -229,8 +229,10 @@ fn the_code_of_the_recipes_is_tested() {
         .file("tests/pages/patterns.rs")
         .file("tests/pages/guide/code/transfer.rs")
         .file("tests/pages/guide/services/payments/mod.rs")
-        .file("tests/pages/guide/snippets.rs")
         .file("tests/kit/bin/script.rs")
+        .assert_same();
+    Page::read("examples/recipes/deposit.md")
+        .file("tests/pages/guide/snippets.rs")
         .assert_same();
     Page::read("examples/recipes/refresh_token.md")
         .file("tests/pages/recipes/code.rs")

@@ -1,4 +1,8 @@
 //! A sign-up behind Rocket, which reads its port from `ROCKET_PORT`.
+//!
+//! This `main` replaces `#[launch]`. Rocket runs each handler in its own task, which survives a
+//! disconnect, so it needs no layer. End your event streams at Rocket's `Shutdown`, or they delay
+//! the exit for the whole budget. A release build needs `ROCKET_LOG_LEVEL=normal` to show `info`.
 
 use frameworks::users;
 use rocket::response::stream::{Event, EventStream};

@@ -8,8 +8,8 @@ A key with spaces or invisible characters is quoted for a shell. AGE is that of 
 among at most 1,000. A lock is `broken` if its key has a value that isn't a lock, which blocks calls.
 
 With --interrupted, each mark comes with its start time, its key's decoded values, and the two
-commands that resolve it. The start is by the attempt's own clock, and unknown for a mark of
-`record` or of a release before 0.3. With --json, each entry of `keys` has `key`, `values` (null if
+commands that resolve it. The start is by the attempt's own clock, and unknown if the mark has
+none, as with `record`. With --json, each entry of `keys` has `key`, `values` (null if
 the key was shortened), `startedAt`, `remainingMs`, `expiresAt` (the time for --expires, also if
 `neverExpires` is true), and `commands` with `done` and `notDone`. `label` and `valuesLabel` are the
 key and its values for display.
@@ -39,8 +39,8 @@ can paste each key into `show`, `resolve` and `forget`. The pattern matches a ke
 its escapes. Marks aren't results, so list those with `ls --interrupted`.
 
 STARTED is only known for once = \"forever\". It is when the attempt got its lock, and is computed
-from the remaining TTL and this machine's clock. A result of `record` has none, unless a release
-before 0.4 has recorded it, in which case it is the time of that command.
+from the remaining TTL and this machine's clock. A result of `record` has none, unless it was stored
+without the fingerprint `unknown`, in which case it is the time of that command.
 
 With --database, this also lists the results and claims of `within` and `transaction`. A key that has
 a result in both places, as `transaction` can leave it, is listed and counted twice.
