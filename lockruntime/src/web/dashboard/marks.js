@@ -72,7 +72,8 @@ function createMark(mark) {
   fill([started, expires], [[mark.startedAt || 'unknown', 'number'], [mark.neverExpires ? 'never' : mark.expiresAt, 'number']]);
   if (mark.isLost) {
     // `resolve` needs the mark, so its commands would fail.
-    fill([expires, done, notDone], [['read before the loss', 'bad'], ['–'], ['–']]);
+    values.append(element('div', 'bad', 'read before the loss'));
+    fill([expires, done, notDone], [['–'], ['–'], ['–']]);
   } else {
     done.append(createCommand(mark.commands.done));
     notDone.append(createCommand(mark.commands.notDone));
@@ -85,8 +86,8 @@ function renderMarks() {
   const lost = marks ? [...lostMarks.values()].filter(mark => !currentKeys.has(mark.key)) : [];
   const all = [...lost, ...current], shown = all.filter(readFilter()).slice(0, MOST_MARKS);
   sync($('markrows'), shown, mark => (mark.isLost ? 'lost' : mark.expiresAt) + mark.key, createMark, () => {});
-  set($('lostmarks'), lost.length ? 'This page may have the last copy of ' + lost.length + ' of these keys, whose outcome is unknown. '
-    + 'Copy them before you reload it.' : '');
+  set($('lostmarks'), lost.length ? 'Interrupted before the loss, with an unknown outcome: ' + lost.length
+    + '. This page may have the last copy of their keys, so copy them before you reload it.' : '');
   $('markadvice').hidden = current.length === 0;
   sync($('markgaps'), marks?.gaps || [], gap => gap, gap => element('li', '', gap), () => {});
   $('marks').hidden = shown.length === 0;
