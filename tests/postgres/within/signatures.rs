@@ -260,7 +260,7 @@ table! {
     a_moved_receiver_is_not_checked: "`self.tx` if the body passes `self` on or has a `move`, which `#[instrument]` or another lock above adds" => "no" {
         method!([self.tx] (it) (&mut self) -> Done { end(&mut std::convert::identity(self).tx).await });
         method!([self.tx] (it) (&mut self) -> Done { async move { end(&mut self.tx).await }.await });
-        method!(#[distributed_lock(key = "above", permits = 1, manager = lockruntime::LockManager::memory())] [self.tx] (it) (&mut self) -> Done { end(&mut self.tx).await });
+        method!(#[distributed_lock(key = "above", permits = 1, allow(lower_first), manager = lockruntime::LockManager::memory())] [self.tx] (it) (&mut self) -> Done { end(&mut self.tx).await });
     }
 }
 
