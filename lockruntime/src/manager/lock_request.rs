@@ -270,8 +270,8 @@ impl<'a, Choice> LockRequest<'a, Choice> {
     /// only the last one applies.
     ///
     /// A call takes exactly one permit, and nested calls share it. Jobs that take two guards each
-    /// can deadlock, unless they
-    /// [collect them under a plain lock](crate::guide::recipes#limit-how-many-exports-run-at-once).
+    /// can deadlock, unless they collect them under a plain lock, as in
+    /// [`examples/recipes/several_permits.md`](crate::guide#examples).
     ///
     /// Each holder has its own lease, `min_hold`, `max_hold` and fencing token, and if it dies,
     /// only its own permit waits for a lease. Several tokens are valid at once, so don't let your
