@@ -114,7 +114,7 @@ async fn a_server_that_hides_its_settings_needs_a_statement() {
     let ways = [
         "+config|get",
         "LOCK_APPENDFSYNC=always",
-        "assume_appendfsync_always",
+        "Durability::AppendfsyncAlways",
     ];
     for (id, url) in (1..).zip(urls) {
         let advice = assert_refused(&manager(&url), id).await;

@@ -37,6 +37,10 @@ async fn payments_stop_after_a_loss_although_no_setting_is_checked() {
     init(&server.url());
     locks.scope(pay(1)).await.unwrap();
 
+    // A retirement that a failover undoes would let payments start, so it needs the replicas.
+    let retire = tests::lockctl::lockctl(&server.url(), &["retire"]);
+    assert!(retire.complaints.contains("replicas may not"), "{retire:?}");
+    init(&server.url());
     raw.run::<()>(&["FLUSHALL"]);
     assert_undeclared(&locks, 1).await;
     let unchecked = manager(&server.url(), Durability::Off);
