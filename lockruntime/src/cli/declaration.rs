@@ -10,7 +10,6 @@ use serde_json::json;
 use super::render::{self, clean};
 use super::{NO_REPLY, Outcome, SUCCESS, Screen, Stop, USAGE_ERROR};
 use crate::backend::declaration::{DECLARATION_TRUST, DeclarationRequest};
-use crate::error::LockError;
 use crate::manager::LockManager;
 use crate::os::clock;
 use crate::report::explain;
@@ -79,7 +78,9 @@ pub(super) async fn change(
 
 async fn confirm(locks: &LockManager, declares: bool) -> Result<(), Stop> {
     if let Err(error) = locks.confirm_writes().await
-        && !(declares && hides_replicas(&error))
+        // A hosted server may never tell about its replicas. `init` accepts that, because a
+        // declaration that a failover undoes only stops payments.
+        && (!declares || error.kind().is_transient())
     {
         let message = format!(
             "the master has the change, but its replicas may not, so a failover could undo it. \
@@ -100,13 +101,6 @@ async fn confirm(locks: &LockManager, declares: bool) -> Result<(), Stop> {
         return Err(Stop::Failed(message.to_owned(), NO_REPLY));
     }
     Ok(())
-}
-
-/// Whether the server never tells about its replicas, as a hosted one may. `init` accepts that,
-/// because a declaration that a failover undoes only stops payments.
-fn hides_replicas(error: &LockError) -> bool {
-    let failure = error.backend_failure();
-    failure.is_some_and(|failure| !failure.kind().is_transient())
 }
 
 /// Says if the server isn't declared, because marks and results may then be missing from a list.

@@ -57,16 +57,19 @@ impl Scene {
     }
 
     /// Asks the backend itself, because `result` doesn't show a mark beside a result.
-    pub(crate) async fn assert_no_mark(&self) {
+    pub(crate) async fn read_stored_mark(&self) -> Option<Duration> {
         let process = self.process();
-        let mark = loop {
+        loop {
             match process.backend.mark(&process.record).await {
-                Ok(mark) => break mark,
+                Ok(mark) => return mark,
                 Err(error) => assert!(error.kind().is_transient(), "{error}"),
             }
             timing::pass(timing::TICK).await;
-        };
-        assert_eq!(mark, None);
+        }
+    }
+
+    pub(crate) async fn assert_no_mark(&self) {
+        assert_eq!(self.read_stored_mark().await, None);
     }
 
     /// Checks who holds the key.

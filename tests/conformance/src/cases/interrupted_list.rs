@@ -128,7 +128,7 @@ pub async fn a_key_with_a_result_is_not_listed(scene: Scene) {
     process.holds(&retry).await;
     _ = succeed(&process, &late, b"pay \n1").await;
     end(&process, &retry, AttemptEnd::Interrupted).await;
-    assert!(scene.mark().await.is_some() && scene.result().await.is_some());
+    assert!(scene.read_stored_mark().await.is_some() && scene.result().await.is_some());
     assert!(!scene.is_listed(&process).await);
     forget(&process, &late).await;
     scene.end(0).await;
