@@ -423,10 +423,13 @@ mod tests {
                 "on_interrupted = \"refuse\"",
                 "requires `once`: `once = \"forever\"`",
             ),
-            ("every = \"2s\"", "`LockManager::every(key, period).run(…)`"),
+            (
+                "every = \"2s\"",
+                "`LockManager::every(key, period).until_success().run(…)`",
+            ),
             (
                 "fixedRate = 2000",
-                "`LockManager::every(key, period).run(…)`",
+                "`LockManager::every(key, period).until_success().run(…)`",
             ),
             ("on_interrupted = \"run\"", "write `on_mark` instead"),
             (

@@ -151,7 +151,7 @@ pub(crate) fn argument(word: &str) -> Word<Argument> {
     } else if SCHEDULES.contains(&snake.as_str()) {
         Word::Wrong(format!(
             "unknown argument `{word}`; the attribute doesn't schedule calls, so remove it, and \
-             pass the function to `LockManager::every(key, period).run(…)`"
+             pass the function to `LockManager::every(key, period).until_success().run(…)`"
         ))
     } else if let Some(near) = nearest(word, Argument::NAMES).and_then(Argument::from_name) {
         Word::Meant(
