@@ -22,8 +22,8 @@ pub(crate) async fn main() -> Result<(), Failure> {
     tracing_subscriber::fmt().init(); // or failures are silent
     let locks = LockManager::from_env()?; // reads LOCK_URL
     let signal = lockruntime::web::shutdown_signal(); // SIGTERM or Ctrl-C
-    // On the page: let worker = locks.leader("leader:feed").run_term(read_feed);
-    // On the page: // your own function, as below
+    // On the page: let worker = locks.leader("leader:feed").run_term(lead);
+    // On the page: // your own function
     let worker = run_recipe(locks.clone()).map(Ok::<(), LockError>);
     let budget = seconds(20); // your supervisor must wait longer
     Ok(locks.serve(signal, budget, |_stop| worker).await?)
