@@ -77,7 +77,7 @@ async fn a_stored_crowd_admits_a_reader_and_keeps_a_writer_out() {
         assert_eq!(today.ask("try crowd"), "busy", "{name}");
         opened += 1;
     }
-    assert_eq!(opened, 9);
+    assert_eq!(opened, 11);
 }
 
 #[test]
@@ -139,8 +139,8 @@ fn stored_results_and_responses_are_replayed() {
     assert_eq!(
         replayed.collect::<Vec<_>>(),
         [
-            0, 21, 16, 16, 19, 21, 18, 18, 16, 21, 16, 18, 26, 21, 21, 18, 18, 24, 24, 26, 23, 23,
-            23, 23, 26, 19, 19, 23, 23
+            0, 21, 21, 16, 16, 19, 21, 18, 18, 16, 21, 16, 18, 26, 26, 21, 21, 18, 18, 24, 24, 26,
+            23, 23, 23, 23, 26, 19, 19, 23, 23
         ]
     );
 }
@@ -158,7 +158,7 @@ async fn a_stored_result_keeps_its_extra_and_its_ten_years() {
         assert_eq!(ttl.unwrap().unwrap().as_secs() / 86_400, 3_652, "{name}");
         opened += 1;
     }
-    assert_eq!(opened, 6);
+    assert_eq!(opened, 8);
 }
 
 #[test]
@@ -171,7 +171,7 @@ fn an_erased_value_stays_erased_and_a_forgotten_result_is_paid_again_once() {
         let pay = "once function undone 100";
         Peer::today(&recording.storage).assert_replays(pay, &today.ask(pay));
     });
-    assert_eq!(opened.count(), 6);
+    assert_eq!(opened.count(), 8);
 }
 
 #[test]
@@ -192,7 +192,7 @@ fn a_recorded_receipt_only_goes_to_its_owner_also_from_a_recorded_mark() {
             }
         }
     });
-    assert_eq!(opened.count(), 4);
+    assert_eq!(opened.count(), 6);
 }
 
 #[test]
@@ -203,7 +203,7 @@ fn results_that_were_stored_with_migration_6_keep_their_keys_without_their_locks
         let output = lockctl(&storage.url(), &["results", "order:e*", "--json"]);
         Some((output.code, output.json()["count"].take()))
     });
-    assert_eq!(opened.collect::<Vec<_>>(), vec![(0, json!(2)); 3]);
+    assert_eq!(opened.collect::<Vec<_>>(), vec![(0, json!(2)); 4]);
 }
 
 #[test]
@@ -262,7 +262,8 @@ fn stored_marks_of_dropped_calls_and_of_a_dead_process_are_found() {
     assert_eq!(
         found.collect::<Vec<_>>(),
         [
-            0, 2, 2, 2, 2, 2, 2, 2, 0, 2, 2, 2, 4, 4, 4, 4, 4, 4, 4, 4, 4, 4, 4, 4, 4, 4, 4, 4, 4
+            0, 2, 2, 2, 2, 2, 2, 2, 2, 0, 2, 2, 2, 4, 4, 4, 4, 4, 4, 4, 4, 4, 4, 4, 4, 4, 4, 4, 4,
+            4, 4
         ]
     );
 }
@@ -285,7 +286,7 @@ async fn a_stored_label_keeps_its_start_its_ttl_and_its_fingerprint() {
         }
         opened += 1;
     }
-    assert_eq!(opened, 9);
+    assert_eq!(opened, 11);
 }
 
 #[test]
@@ -304,7 +305,7 @@ fn a_stored_claim_blocks_its_key_and_the_other_rows_of_within_do_not() {
     });
     assert_eq!(
         opened.collect::<Vec<_>>(),
-        [["locked", "removed-claim"]; 13]
+        [["locked", "removed-claim"]; 14]
     );
 }
 

@@ -4,10 +4,13 @@ mod long;
 
 use std::collections::BTreeMap;
 
+use serde_json::json;
+use tests::lockctl::lockctl;
 use tests::server::Folder;
 use tests::{RedisServer, timing};
 
 use crate::process::{BOTH_DIRECTIONS, Peer};
+use crate::recording::Recording;
 use crate::storage::Storage;
 
 /// A period in milliseconds that no test outlasts.
@@ -143,4 +146,28 @@ fn the_release_does_not_repeat_a_period_that_a_requested_run_has_finished() {
     released.ask(&format!("job job:clock 100 0 {}", clock.path()));
     clock.await_more("succeeded", 3);
     assert_eq!(journal.read().len(), 0);
+}
+
+#[test]
+fn stored_statuses_are_listed_and_their_jobs_go_on() {
+    let opened = Recording::with("request-job job:requested").map(|recording| {
+        let Recording { name, storage, .. } = &recording;
+        recording.end_lease("job:killed");
+        let list = lockctl(&storage.url(), &["jobs", "--json"]).json();
+        let mut jobs = BTreeMap::new();
+        for job in list["jobs"].as_array().unwrap() {
+            let found = ["state", "attempt", "requested", "schedule"].map(|field| &job[field]);
+            jobs.insert(job["key"].as_str().unwrap(), found);
+        }
+        let expected = json!({
+            "job:failed": ["failed", 1, false, "every 182d"],
+            "job:killed": ["interrupted", 1, false, "every 182d"],
+            "job:requested": ["waiting", null, true, "0 0 29 2 * in UTC"],
+            "job:succeeded": ["succeeded", 1, false, "every 182d"],
+        });
+        assert_eq!(json!(jobs), expected, "{name}");
+        // Only the stored request lets this job run before its due time.
+        Peer::today(storage).ask("job-until job:requested 0_0_29_2_* 0 Succeeded");
+    });
+    assert_eq!(opened.count(), 2);
 }
