@@ -12,8 +12,6 @@ use super::status::{Progress, Run, RunState, Status, Track, to_millis};
 pub(super) const CLOCK_TOLERANCE: Duration = Duration::from_mins(2);
 /// How many schedules a status remembers. A deploy has two, and its rollback may add one.
 const MOST_SCHEDULES: usize = 4;
-/// How much later than another an instance may reconnect to a backend that has restarted.
-const RECONNECTION: Duration = Duration::from_secs(2);
 /// The alert fires no earlier after a due time, which covers a scrape interval and a deploy.
 pub(super) const SHORTEST_ALERT_DELAY: Duration = Duration::from_mins(10);
 /// The alert waits no longer for a job that isn't running.
@@ -330,9 +328,7 @@ fn is_newer(one: &Status, other: &Status) -> bool {
 /// period waits until each instance has had its turn to write the status back.
 fn end_of_restoring(status: &Status, period: Period, now: Duration) -> Option<Duration> {
     let restored = Duration::from_millis(status.restored?);
-    let pause = period.usual_pause();
-    let reconnection = (pause / 4).max(RECONNECTION.min(period.length() / 4));
-    let end = restored + pause + reconnection;
+    let end = restored + period.polling_round();
     let may_have_run = period.due <= restored && restored <= now + CLOCK_TOLERANCE;
     (may_have_run && now < end).then_some(end)
 }

@@ -16,6 +16,8 @@ const LONGEST_TTL: Duration = Duration::from_hours(3_650 * 24);
 const LONGEST_PAUSE: Duration = Duration::from_secs(60);
 /// The time that started work has under the guide's shutdown budget. The guide's payment fits in.
 const LONGEST_GRACE: Duration = Duration::from_secs(14);
+/// How much later than another an instance may reconnect to a backend that has restarted.
+const RECONNECTION: Duration = Duration::from_secs(2);
 const MILLISECOND: Duration = Duration::from_millis(1);
 
 #[derive(Clone, Debug)]
@@ -175,6 +177,12 @@ impl Period {
         let wake_at = wake_at.map_or(self.next_due, |time| time.min(self.next_due));
         let pause = self.usual_pause().min(wake_at.saturating_sub(now));
         pause.max(MILLISECOND)
+    }
+
+    /// The time in which every instance polls once, also after a restart of the backend.
+    pub(super) fn polling_round(self) -> Duration {
+        let pause = self.usual_pause();
+        pause + (pause / 4).max(RECONNECTION.min(self.length() / 4))
     }
 
     pub(super) fn usual_pause(self) -> Duration {

@@ -117,6 +117,8 @@ pub(super) struct StatusStore {
     seen: Option<Stored>,
     /// Whether `seen` is recent enough to decide on. A swap notices if it is outdated after all.
     is_fresh: bool,
+    /// A write has failed or was dropped, so the backend may still execute it.
+    is_in_doubt: bool,
     /// The end of this instance's run, until the backend has it.
     pub(super) ending: Option<Ending>,
 }
@@ -128,6 +130,7 @@ impl StatusStore {
             template,
             seen: None,
             is_fresh: false,
+            is_in_doubt: false,
             ending: None,
         }
     }
@@ -170,14 +173,20 @@ impl StatusStore {
                 rule::end(&mut status, ending);
             }
             let value = change(&mut status, now);
-            if status != merged {
+            // A start that landed after its end was written would use an attempt for nothing. A
+            // new version makes that late swap fail.
+            let may_start_late = self.is_in_doubt && self.ending.is_some();
+            if status != merged || may_start_late {
                 status.version = status.version.saturating_add(1);
             }
             let confirmed = if stored_status == Some(&status) {
                 stored
             } else {
+                let was_in_doubt = std::mem::replace(&mut self.is_in_doubt, true);
                 let swapped = self.key.swap(stored.as_ref(), status).await;
-                swapped.inspect_err(count_failure)?
+                let swapped = swapped.inspect_err(count_failure)?;
+                self.is_in_doubt = was_in_doubt && swapped.is_none();
+                swapped
             };
             if confirmed.is_some() {
                 self.seen = confirmed;

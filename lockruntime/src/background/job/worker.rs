@@ -202,9 +202,11 @@ impl Worker<'_> {
                 Some(Step::Wait | Step::CheckRun | Step::Start(_)) | None => None,
             };
             let pause = period.pause(now, wake_at);
-            let wake = clock::now() + pause;
-            if is_contended && pause > START_DELAY {
-                self.watch_start().await;
+            let mut wake = clock::now() + pause;
+            if is_contended && pause > START_DELAY && !self.watch_start().await {
+                // The backend may have lost that start, so its instance gets to poll first.
+                let rest = period.next_due.saturating_sub((job.clock)());
+                wake = clock::now() + period.polling_round().min(rest);
             }
             job.stop.pause(wake.since(clock::now())).await;
         }
@@ -217,13 +219,18 @@ impl Worker<'_> {
 
     /// Reads the start of another instance's run. Otherwise a snapshot from before that start would
     /// look current to this instance, which would then run the job again (invariant 6).
-    async fn watch_start(&mut self) {
-        self.job.stop.pause(START_DELAY).await;
-        if !self.job.stop.is_requested() {
-            self.store.expire();
-            // The next poll reports an outage.
-            self.store.update(self.job.clock, |_, _| ()).await.ok();
+    /// Returns whether the status has that start.
+    async fn watch_start(&mut self) -> bool {
+        let job = self.job;
+        job.stop.pause(START_DELAY).await;
+        if job.stop.is_requested() {
+            return false;
         }
+        self.store.expire();
+        let decide = |status: &mut Status, now| job.rule.decide(status, now);
+        // The next poll reports an outage.
+        let step = self.store.update(job.clock, decide).await;
+        step.is_ok_and(|step| !matches!(step, Step::Start(_)))
     }
 
     /// Does what the status asks for. Returns whether another instance was faster.
