@@ -423,7 +423,10 @@ mod tests {
                 "on_interrupted = \"refuse\"",
                 "requires `once`: `once = \"forever\"`",
             ),
-            ("every = \"2s\"", "`LockManager::every(key, period).until_success().run(…)`"),
+            (
+                "every = \"2s\"",
+                "`LockManager::every(key, period).until_success().run(…)`",
+            ),
             (
                 "fixedRate = 2000",
                 "`LockManager::every(key, period).until_success().run(…)`",

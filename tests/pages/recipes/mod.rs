@@ -28,7 +28,7 @@ use tokio::task::JoinSet;
 use code::Failure;
 use state::{AppState, Shared};
 
-const PAGE: &str = include_str!("../../../lockruntime/src/docs/guide/recipes.md");
+const SALE_RECIPE: &str = include_str!("../../../examples/recipes/flash_sale.md");
 const INDEX_RECIPE: &str = include_str!("../../../examples/recipes/concurrent_index.md");
 const TOKEN_RECIPE: &str = include_str!("../../../examples/recipes/refresh_token.md");
 const CROWD: usize = 1_000;
@@ -224,7 +224,7 @@ async fn end(redis: &RedisServer) {
 #[test]
 fn the_code_of_the_recipes_is_tested() {
     Page::read("lockruntime/src/docs/guide/recipes.md")
-        .excerpt("examples/cache/products.rs", "let key = ", 12)
+        .excerpt("examples/cache/products.rs", "let lock = state", 11)
         .file("tests/pages/recipes/code.rs")
         .file("tests/pages/patterns.rs")
         .file("tests/pages/guide/code/transfer.rs")

@@ -10,11 +10,11 @@ use tokio::sync::Mutex;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 
-use super::{CROWD, PAGE};
+use super::{CROWD, SALE_RECIPE};
 
 #[test]
 fn the_statement_sells_each_item_once() {
-    let (_, rest) = PAGE.split_once("```sql").unwrap();
+    let (_, rest) = SALE_RECIPE.split_once("```sql").unwrap();
     let (statement, _) = rest.split_once("```").unwrap();
     let server = PostgresServer::start(&[]);
     let mut sql = server.sql(DATABASE);

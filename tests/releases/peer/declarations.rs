@@ -10,10 +10,13 @@ use crate::api;
 use crate::once::DAY;
 use crate::restoring::run_lockctl;
 
-fn connect(environment: &str) -> LockManager {
+fn url_for(environment: &str) -> String {
     let url = env::var("LOCK_URL").expect("the program has started with it");
-    let url = url.replace("env=kit", &format!("env={environment}"));
-    LockManager::from_url(&url).expect("a valid URL")
+    url.replace("env=kit", &format!("env={environment}"))
+}
+
+fn connect(environment: &str) -> LockManager {
+    LockManager::from_url(&url_for(environment)).expect("a valid URL")
 }
 
 /// Returns whether the payment has started.
@@ -38,5 +41,5 @@ pub(crate) async fn pay(environment: &str, id: &str) -> Value {
 }
 
 pub(crate) fn init(environment: &str) -> Value {
-    run_lockctl(&["init", "--env", environment])
+    run_lockctl(&["init", "--url", &url_for(environment)])
 }
