@@ -49,7 +49,6 @@ pub(crate) enum Refusal {
 
 impl OnceCall {
     /// Gives the call's mark this label.
-    #[cfg(feature = "cli")]
     pub(crate) fn set_label(&self, label: MarkLabel) {
         self.marks.given.get_or_init(|| label);
     }
