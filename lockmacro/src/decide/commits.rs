@@ -129,7 +129,7 @@ fn advise_within(args: &Args, edit: &str, is_ruled_out: bool) -> String {
     if is_ruled_out || !can_have_within(args) {
         return MOVE_THE_LOCK.to_owned();
     }
-    let conflicts = combinations::conflicts_with_within(args).into_iter();
+    let conflicts = combinations::conflicts_with_within(args);
     let obsolete: Vec<_> = conflicts.map(|(name, _)| name.name()).collect();
     let mut steps = vec![edit.to_owned()];
     if !obsolete.is_empty() {
@@ -148,7 +148,7 @@ fn advise_within(args: &Args, edit: &str, is_ruled_out: bool) -> String {
 
 /// Removing any but these arguments for it would drop a limit or a protection.
 pub(super) fn can_have_within(args: &Args) -> bool {
-    let mut conflicts = combinations::conflicts_with_within(args).into_iter();
+    let mut conflicts = combinations::conflicts_with_within(args);
     conflicts.all(|(name, _)| {
         let just_runs = name == Argument::OnInterrupted && !args.refuses_if_interrupted;
         just_runs || name == Argument::Lease || name == Argument::Release

@@ -95,7 +95,7 @@ impl Entry {
     pub(crate) fn of_result(key: &str, text: Arc<[u8]>, ends: Moment) -> Self {
         Self {
             key: key.to_owned(),
-            content: Content::Result(text),
+            content: Content::Stored(text),
             label: MarkLabel::default(),
             is_running: false,
             ends,
@@ -105,7 +105,7 @@ impl Entry {
     /// The entry's result. One that has lost its TTL counts as `"forever"`.
     pub(crate) fn to_result(&self) -> Option<StoredResult> {
         let (text, keep) = match &self.content {
-            Content::Result(text) => (text, self.remaining()),
+            Content::Stored(text) => (text, self.remaining()),
             Content::WithoutTtl(text) => (text, FOREVER),
             Content::Mark | Content::Foreign => return None,
         };
@@ -125,7 +125,8 @@ impl Entry {
 #[non_exhaustive]
 pub enum Content {
     /// A result, with its function's name and its fingerprint.
-    Result(Arc<[u8]>),
+    // With the name `Result`, rustc would spell out `std::result::Result` in our users' errors.
+    Stored(Arc<[u8]>),
     /// The mark that ends last.
     Mark,
     /// A result that has lost its TTL, as some migration tools leave it. It still stops retries.

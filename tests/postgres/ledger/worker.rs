@@ -69,7 +69,8 @@ pub(crate) enum Failure {
 
 impl From<LockError> for Failure {
     fn from(error: LockError) -> Self {
-        if !error.is_safe_to_retry() {
+        // These payments have `once` in their transaction, so a lost lock can't make one repeat.
+        if !error.is_safe_to_retry() && !error.is_lost() {
             return Self::Permanent(format!("{error:#}"));
         }
         let kinds = [

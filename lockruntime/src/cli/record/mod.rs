@@ -70,7 +70,7 @@ pub(super) async fn record(
         content: if arguments.interrupted {
             Content::Mark
         } else {
-            Content::Result(write_for_unknown_request(row.json.as_deref()))
+            Content::Stored(write_for_unknown_request(row.json.as_deref()))
         },
         label: MarkLabel::default(),
         is_running: false,

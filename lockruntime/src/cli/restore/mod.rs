@@ -198,7 +198,7 @@ impl<'a, 'screen> Restore<'a, 'screen> {
 
 fn text_of(entry: &Entry) -> Option<&Arc<[u8]>> {
     match &entry.content {
-        Content::Result(text) => Some(text),
+        Content::Stored(text) => Some(text),
         Content::Mark | Content::WithoutTtl(_) | Content::Foreign => None,
     }
 }
@@ -212,7 +212,7 @@ async fn handle(
     let mut verdict = match (LockKey::as_listed(&entry.key), &entry.content) {
         (None, _) | (_, Content::Foreign) => Verdict::failed(Concern::ForeignOnSource),
         (_, Content::WithoutTtl(_)) => Verdict::failed(Concern::WithoutTtl),
-        (Some(key), Content::Result(_) | Content::Mark) => {
+        (Some(key), Content::Stored(_) | Content::Mark) => {
             let handled = try_handle(target, &key, &entry, origin, writes).await;
             handled.unwrap_or_else(|error| Verdict::failed(explain(&error)))
         }

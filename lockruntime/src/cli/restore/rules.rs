@@ -152,14 +152,14 @@ pub(super) fn judge(entry: &Entry, found: Found, origin: Origin) -> Verdict {
         }
         (_, Found::Locked) => Verdict::new(Handled::Locked).with(Concern::Locked),
 
-        (Content::Result(_), Found::Nothing) => Verdict::new(Handled::Result),
-        (Content::Result(_), Found::Mark(_)) if is_copy => {
+        (Content::Stored(_), Found::Nothing) => Verdict::new(Handled::Result),
+        (Content::Stored(_), Found::Mark(_)) if is_copy => {
             Verdict::new(Handled::Result).with(Concern::MarkOnTarget)
         }
-        (Content::Result(_), Found::Mark(_)) => {
+        (Content::Stored(_), Found::Mark(_)) => {
             Verdict::new(Handled::Result).with(Concern::HadMark)
         }
-        (Content::Result(ours), Found::Result(Some(theirs)))
+        (Content::Stored(ours), Found::Result(Some(theirs)))
             if is_copy && !are_same_result(ours, &theirs) =>
         {
             let concern = if lacks_value(&theirs) && !lacks_value(ours) {

@@ -187,7 +187,7 @@ fn parse_reply(listing: &Listing, record: &str, value: &Value) -> Option<Read> {
     let mut label = MarkLabel::default();
     let (content, left, attempts) = match (reply::text(word)?, rest) {
         ("RESULT", [left, attempts, Value::BulkString(text)]) => {
-            (Content::Result(text.as_slice().into()), left, attempts)
+            (Content::Stored(text.as_slice().into()), left, attempts)
         }
         ("MARK", [left, attempts, start, header]) => {
             label.started = label::read_start(start);
@@ -209,7 +209,7 @@ fn parse_reply(listing: &Listing, record: &str, value: &Value) -> Option<Read> {
     };
     let attempts = reply::number(attempts)?;
     Some(Read::Entry {
-        has_two_names: attempts > 0 && matches!(content, Content::Result(_)),
+        has_two_names: attempts > 0 && matches!(content, Content::Stored(_)),
         entry: Entry {
             key: record.strip_prefix(&*listing.prefix)?.to_owned(),
             content,
