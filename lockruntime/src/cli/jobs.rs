@@ -103,7 +103,7 @@ async fn run(locks: &LockManager, key: &LockKey, screen: &mut Screen<'_>) -> Out
     let show = screen.advice.command("show", key.as_str(), "");
     writeln!(
         screen.notes(),
-        "requested a run of {}; an instance starts it {when}\nTo follow it: {show}",
+        "requested a run of {}; an instance starts it {when}\nTo check it: {show}",
         label(key.as_str())
     )?;
     if screen.json {
@@ -174,7 +174,7 @@ pub(super) fn write_status(
     if status.is_overdue {
         writeln!(
             screen.out,
-            "No instance has started it at its due time, so check that one is up. If you have \
+            "No instance has started it when it should have, so check that one is up. If you have \
              removed the job: {}",
             screen.advice.command("jobs forget", key, "")
         )?;

@@ -82,7 +82,8 @@ fn name_state(state: JobState) -> (&'static str, &'static str) {
 pub(crate) fn summarize(status: &JobStatus) -> String {
     let mut parts = vec![name_state(status.state).1];
     parts.extend(status.has_given_up.then_some("gave up"));
-    parts.extend(status.retry_at.map(|_| "will retry"));
+    let is_taken_over = status.state == JobState::Interrupted && !status.has_given_up;
+    parts.extend((status.retry_at.is_some() || is_taken_over).then_some("will retry"));
     parts.extend(status.is_overdue.then_some("overdue"));
     parts.extend(status.is_requested.then_some("run requested"));
     parts.join(", ")

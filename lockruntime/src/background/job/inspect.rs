@@ -27,8 +27,8 @@ pub struct JobStatus {
     /// The latest run has used the last attempt without a success, so the job waits for its next
     /// due time, or for a request.
     pub has_given_up: bool,
-    /// The next due time passed over two minutes ago, and nothing is running. So probably no
-    /// instance has this job any more.
+    /// A due time, a retry or a request has waited for over two minutes, and nothing is running.
+    /// So probably no instance has this job any more.
     pub is_overdue: bool,
     /// Somebody has [requested](LockManager::run_job_now) a run that hasn't started yet.
     pub is_requested: bool,
@@ -214,9 +214,15 @@ impl JobStatus {
         );
         let has_given_up = has_failed && run.is_some_and(|run| run.is_last_attempt());
         let ended = run.and_then(|run| run.ended);
-        // A run that outlasts its period delays the next one.
-        let expected = Duration::from_millis(track.next_due.max(ended.unwrap_or(0)));
         let retry_at = run.and_then(|run| status.progress(run.period)?.retry_at);
+        let retry_at = retry_at.filter(|time| !has_given_up && *time < track.next_due);
+        // Without the end of the latest run, nothing says since when a request could have started.
+        let is_waiting = status.has_request() && (run.is_none() || ended.is_some());
+        let requested = status.requested.filter(|_| is_waiting);
+        let starts = retry_at.into_iter().chain(requested);
+        // A run that outlasts its period delays the next one.
+        let expected = starts.fold(track.next_due, u64::min).max(ended.unwrap_or(0));
+        let expected = Duration::from_millis(expected);
         Some(Self {
             schedule: track.schedule.clone(),
             state,
@@ -230,9 +236,7 @@ impl JobStatus {
             started: run.and_then(|run| run.started).map(to_date),
             ended: ended.map(to_date),
             last_success: status.last_success.map(to_date),
-            retry_at: retry_at
-                .filter(|time| !has_given_up && *time < track.next_due)
-                .map(to_date),
+            retry_at: retry_at.map(to_date),
             next_due: to_date(track.next_due),
         })
     }

@@ -21,6 +21,7 @@ use crate::key::Key;
 use crate::manager::{LockManager, LockRequest};
 use crate::options::Mode;
 use crate::os::clock;
+use crate::telemetry::CallSite;
 use crate::watchdog::Work;
 
 /// A shorter lease could end before a slow backend has granted it.
@@ -194,6 +195,8 @@ impl Worker<'_> {
                 Err(LockError::ShuttingDown { .. }) => {}
                 Err(error) => {
                     let error = report_unreached(&job.locks, error);
+                    // A wrong password fails the read of the status, before any lock could report it.
+                    let error = CallSite::SILENT.report(error);
                     self.reporter.report_outage(&error, period);
                 }
             }
