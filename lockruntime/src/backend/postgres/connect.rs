@@ -396,6 +396,12 @@ impl Connector {
                 "the server is too old; locks need PostgreSQL 14 or later",
             );
         } else if row.get("read_only")? {
+            // After an upgrade, the home may have returned as a standby of the new cluster.
+            if self.home.is_at(&server.address())
+                && let Some(lineage) = connection.ask_lineage(self.timeout).await?
+            {
+                self.home.note_answer(&server.address(), lineage);
+            }
             return refuse(
                 Kind::ReadOnly,
                 &format!("the server is read-only; {USE_PRIMARY}; {ONLY_PRIMARY}"),

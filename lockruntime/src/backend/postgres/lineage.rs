@@ -9,7 +9,8 @@
 //!    promoted for a test, would lock the real primary out just because the manager has met it.
 //! 3. **The home's own host always passes.** If it would fail rule 1, it was upgraded, restored or
 //!    pointed elsewhere. The manager then has no home until the next grant, because the other hosts
-//!    may have changed in the same way.
+//!    may have changed in the same way. That also holds if it has returned as a standby, and for
+//!    another host that has led to the same running server, as a second pooler does.
 //! 4. **A server that doesn't tell its lineage passes**, as Aurora must.
 //! 5. **A connection through a pooler asks again**, because it can outlive its server. Otherwise
 //!    `pg_upgrade` behind two poolers would make the second one look like another cluster.
@@ -70,6 +71,17 @@ impl Lineage {
         })
     }
 
+    fn is_same_server(self, other: Self) -> bool {
+        (self.cluster, self.server) == (other.cluster, other.server)
+    }
+
+    fn advance_to(&mut self, successor: Self) {
+        // A pooler can send the question to a standby, which is no home.
+        if successor.timeline.is_some() {
+            *self = successor;
+        }
+    }
+
     pub(super) fn compare_with(self, other: Self) -> Relation {
         if self.cluster != other.cluster {
             return Relation::OtherCluster;
@@ -90,6 +102,10 @@ pub(super) struct Home(Mutex<Option<(String, Lineage)>>);
 impl Home {
     pub(super) fn lineage(&self) -> Option<Lineage> {
         lock(&self.0).as_ref().map(|(_, lineage)| *lineage)
+    }
+
+    pub(super) fn is_at(&self, address: &str) -> bool {
+        lock(&self.0).as_ref().is_some_and(|(own, _)| own == address)
     }
 
     /// Says why the manager must not use the primary at `address` (rules 1 and 4).
@@ -121,10 +137,11 @@ impl Home {
     pub(super) fn note_answer(&self, address: &str, found: Lineage) {
         let mut home = lock(&self.0);
         if let Some((own_address, own)) = &mut *home
-            && own_address == address
+            && (own_address == address || own.is_same_server(found))
         {
             if found.compare_with(*own).may_be_successor() {
-                own.timeline = own.timeline.max(found.timeline);
+                address.clone_into(own_address);
+                own.advance_to(found);
             } else {
                 *home = None;
             }
@@ -140,7 +157,7 @@ impl Home {
                 // A late reply of the old primary must not undo a failover.
                 if granter.compare_with(*own).may_be_successor() {
                     address.clone_into(own_address);
-                    own.timeline = own.timeline.max(granter.timeline);
+                    own.advance_to(granter);
                 }
             }
             // Nothing is known of the new home, so nothing can be said of its successors.
@@ -154,11 +171,12 @@ impl Home {
 mod tests {
     use super::*;
 
-    /// Reads a host's name, and then its cluster and its timeline, if it tells them.
+    /// Reads a host's name, and then its cluster and its timeline, if it tells them. A name in
+    /// upper case is a second pooler before the same server.
     fn read_host(text: &str) -> (&str, Option<Lineage>) {
         let (address, numbers) = text.split_at(1);
         let lineage = numbers.split_once('.').map(|(cluster, timeline)| Lineage {
-            server: 0,
+            server: address.to_lowercase().as_bytes()[0].into(),
             cluster: cluster.parse().unwrap(),
             timeline: timeline.parse().ok(),
         });
@@ -187,6 +205,10 @@ mod tests {
             ("grant a1.5, answer a2.1", "b1.6", true),
             ("grant a1.5, answer a1.2", "b1.3", true),
             ("grant a1.5, answer a2.1, grant a2.1", "b1.5", false),
+            // An upgrade behind a second pooler, and one after which the home is a standby.
+            ("grant a1.1, answer A1.1", "A2.1", true),
+            ("grant a1.1, answer A1.1", "b2.1", false),
+            ("grant a1.1, answer a2.", "b2.1", true),
             // The home's pooler follows a failover, or sends the question to a standby.
             ("grant a1.1, answer a1.2", "b1.1", false),
             ("grant a1.2, answer a1., grant a1.", "b1.1", false),
