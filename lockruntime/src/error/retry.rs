@@ -26,7 +26,8 @@ impl LockError {
     ///
     /// The error of [a nested call](Self::is_inner) isn't safe, because `?` passes it to a caller
     /// that would repeat the outer function. To retry only the nested call, check
-    /// [`is_busy`](Self::is_busy) where you make it.
+    /// [`is_busy`](Self::is_busy) where you make it. A call under a guard, or in a task without
+    /// `scope`, isn't nested, so there `true` says nothing about your earlier steps.
     ///
     /// ```
     /// use std::time::Duration;
@@ -56,7 +57,8 @@ impl LockError {
     ///
     /// That includes a function that was cancelled or rolled back, an earlier attempt with the same
     /// key, and the function around [a nested call](Self::is_inner). `false` only covers the call
-    /// that has failed: it says nothing about your earlier steps, or about the key's holder.
+    /// that has failed: it says nothing about your earlier steps, or about the key's holder. A
+    /// mistake in the call itself, such as [`InvalidKey`](Self::InvalidKey), never counts as nested.
     #[must_use]
     pub fn may_have_run(&self) -> bool {
         self.classify().0 != Work::NotStarted

@@ -85,7 +85,8 @@ pub(crate) struct ListedMark {
 /// key or entry itself to the method, or use [`LockKey::from_listed`].
 ///
 /// The method that gets the key returns [`LockError::InvalidKey`](crate::LockError::InvalidKey) if
-/// the text is empty, or has the hidden marker with which `key!` started some strings before 0.7.
+/// the text is empty, has the `Debug` output of a [`Key`], or has the hidden marker with which `key!`
+/// started some strings before 0.7.
 #[must_use]
 pub fn raw(text: impl AsRef<str>) -> Key {
     Key::of_text(text.as_ref())
@@ -115,6 +116,10 @@ impl Key {
     fn of_text(text: &str) -> Self {
         if !text.is_ascii() && text.contains(MARKER) {
             return Self::new(Err(InvalidKey::Marker), NO_TEMPLATE);
+        }
+        // For a `Key` in `format!`, the compiler suggests `{:?}`, which leaves out its values.
+        if text.contains("Key { template: ") {
+            return Self::new(Err(InvalidKey::Debug), NO_TEMPLATE);
         }
         let mut filling = Filling::default();
         filling.text(text);

@@ -199,6 +199,8 @@ pub(crate) enum InvalidKey {
     /// A literal was meant as a template.
     Placeholder,
     Marker,
+    /// The text has the `Debug` output of a [`Key`].
+    Debug,
     NotListed,
 }
 
@@ -228,6 +230,10 @@ impl Display for InvalidKey {
                 "this text has the hidden marker with which `key!` started its strings before 0.7, \
                  so it would name another lock; build the key with `key!` from its values, and \
                  pass that `Key` on",
+            ),
+            Self::Debug => f.write_str(
+                "this text has the `Debug` output of a `Key`, which is the same for all values; put \
+                 the whole key into one `key!`, as in `key!(\"order:<id>:refund\")`",
             ),
             Self::NotListed => f.write_str("no list contains this key; pass an unchanged entry"),
         }

@@ -442,7 +442,8 @@ impl<'a, Choice> LockRequest<'a, Choice> {
     /// Waits for the lock, calls `work`, awaits its future, and releases the lock.
     ///
     /// `work` is a closure, because some futures start when they are created, such as those of
-    /// `spawn_blocking` and `timeout`. **Create those inside it**, so that they wait for the lock.
+    /// `spawn_blocking` and `timeout`. **Create and await those inside it**, so that they wait for
+    /// the lock, and end before it does.
     ///
     /// Once the process [notices](crate::guide::guarantees#what-is-not-guaranteed) that the lock is
     /// lost, `work` is cancelled at its next `.await`. The call waits up to the manager's

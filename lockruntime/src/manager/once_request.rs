@@ -287,6 +287,9 @@ impl<'a, Choice> OnceRequest<'a, Choice> {
     /// If a value is already stored, or another call stores one while this call waits, this returns
     /// that value and never calls `function`.
     ///
+    /// `timeout` and `spawn_blocking` add a `Result`, whose **`Ok(Err(…))` is stored as a success**.
+    /// So flatten it, as in `async || timeout(limit, pay()).await?`.
+    ///
     /// # Cancel safety
     ///
     /// Dropping the future drops `function` and releases the lock. If `function` had started but

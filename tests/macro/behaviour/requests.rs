@@ -134,6 +134,13 @@ async fn a_text_that_an_older_key_macro_has_marked_names_no_lock() {
     }
 }
 
+#[tokio::test]
+async fn a_key_from_the_debug_output_of_another_is_refused() {
+    let key = raw(format!("{:?}:refund", key!("order:<id>", id = 7)));
+    let error = LockManager::memory().lock(key).acquire().await.unwrap_err();
+    assert!(error.to_string().contains("one `key!`"), "{error}");
+}
+
 #[test]
 fn keys_are_equal_if_they_name_one_lock_and_show_no_value() {
     let id = "a:b";
