@@ -105,7 +105,9 @@ impl Home {
     }
 
     pub(super) fn is_at(&self, address: &str) -> bool {
-        lock(&self.0).as_ref().is_some_and(|(own, _)| own == address)
+        lock(&self.0)
+            .as_ref()
+            .is_some_and(|(own, _)| own == address)
     }
 
     /// Says why the manager must not use the primary at `address` (rules 1 and 4).

@@ -221,7 +221,9 @@ impl JobStatus {
         let requested = status.requested.filter(|_| is_waiting);
         let starts = retry_at.into_iter().chain(requested);
         // A run that outlasts its period delays the next one.
-        let expected = starts.fold(track.next_due, u64::min).max(ended.unwrap_or(0));
+        let expected = starts
+            .fold(track.next_due, u64::min)
+            .max(ended.unwrap_or(0));
         let expected = Duration::from_millis(expected);
         Some(Self {
             schedule: track.schedule.clone(),

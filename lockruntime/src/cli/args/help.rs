@@ -68,7 +68,8 @@ and until you forget it. `show KEY` has all of its status, and errors are in the
 
 STATE describes the latest run. `not renewed` and `interrupted` mean that its process has died or
 lost its lock. `gave up` means that it was the last attempt for its due time. `overdue` means that no
-instance has started the job within two minutes of its next due time, by this machine's clock.
+instance has started the job within two minutes of its due time, retry or request, by this
+machine's clock.
 
 `run` doesn't wait for the run. It also repeats a due time that has succeeded, and any number of
 requests during a run give one more.

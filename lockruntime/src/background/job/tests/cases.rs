@@ -78,6 +78,25 @@ async fn after_an_outage_of_all_instances_the_latest_missed_time_runs_once() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_retry_or_a_request_that_no_instance_starts_is_overdue() {
+    for fails in [true, false] {
+        let mut world = World::at("2027-03-01T08:59");
+        world.behave(Duration::ZERO, !fails);
+        world.deploy(&cron("0 9 1 * *"), Some(3)).await;
+        sleep(MINUTE + MINUTE / 2).await;
+        world.kill_all();
+        if !fails {
+            sleep(HOUR).await;
+            world.request().await;
+        }
+        sleep(MINUTE).await;
+        assert!(!world.status().await.is_overdue, "{fails}");
+        sleep(MINUTE * 2).await;
+        assert!(world.status().await.is_overdue, "{fails}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_changed_schedule_waits_for_its_next_time() {
     for (expression, next) in [("0 10 * * *", "02T10:00"), ("0 8 * * *", "02T08:00")] {
         let mut world = World::at("2027-03-01T08:30");
