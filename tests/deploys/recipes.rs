@@ -199,7 +199,7 @@ async fn a_new_job_runs_in_the_middle_of_a_period_and_makes_up_no_earlier_one() 
 }
 
 #[tokio::test]
-async fn a_job_runs_again_if_the_backend_loses_its_data() {
+async fn a_finished_period_stays_finished_if_the_backend_loses_its_data() {
     let fleet = fleet("job", "worker");
     let _instance = fleet.start().await;
     // A result that is still on its way would be stored after the loss.
@@ -209,7 +209,8 @@ async fn a_job_runs_again_if_the_backend_loses_its_data() {
     let is_stored = async || locks.result_ttl(&key).await.unwrap().is_some();
     timing::until_async("the result is stored", is_stored).await;
     fleet.redis.raw().run::<()>(&["FLUSHALL"]);
-    fleet.wait_for(2, "effect 0").await;
+    fleet.wait_for(1, "effect 1").await;
+    assert_eq!(fleet.count("effect 0"), 1);
 }
 
 #[tokio::test]
