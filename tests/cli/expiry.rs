@@ -130,12 +130,12 @@ async fn an_old_entry_resolves_its_own_mark_but_no_newer_one_of_the_same_age() {
         interrupt(locks, "k").await;
         let entry = locks.list_interrupted("*").await.unwrap().keys.remove(0);
         tokio::time::sleep(SECOND * 600).await;
-        let first = locks.resolve(&entry, || not_done()).await.unwrap();
+        let first = locks.resolve(&entry, &not_done).await.unwrap();
         assert_eq!(first, Ok(Resolved::NotDone));
 
         interrupt_with_ttl(locks, "k", newer_ttl).await;
         tokio::time::sleep(SECOND * 600).await;
-        let repeated = locks.resolve(&entry, || not_done()).await.unwrap();
+        let repeated = locks.resolve(&entry, not_done).await.unwrap();
         assert_eq!(repeated, Ok(Resolved::Busy));
         assert!(locks.mark_ttl("k").await.unwrap().is_some());
     }

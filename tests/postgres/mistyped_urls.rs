@@ -127,7 +127,7 @@ async fn use_mistyped_urls() {
         let (outcome, shown) = match builder.build() {
             Err(error) => (0, describe(&error)),
             Ok(locks) => match locks
-                .lock(lockruntime::raw(&rand::random::<u64>().to_string()))
+                .lock(lockruntime::raw(rand::random::<u64>().to_string()))
                 .try_acquire()
                 .await
             {

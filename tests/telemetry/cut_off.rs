@@ -129,7 +129,7 @@ async fn an_attempt_that_leaves_a_mark_and_its_rerun_are_one_warning_each() {
         .scope(once("mark-limit").run(charge))
         .await
         .unwrap_err();
-    let panics = AssertUnwindSafe(once("mark-panic").run(|| panic_midway()));
+    let panics = AssertUnwindSafe(once("mark-panic").run(panic_midway));
     panics.catch_unwind().await.unwrap_err();
     let outer = once("mark-outer").run(|| hang_briefly("mark-inner"));
     locks.scope(outer).await.unwrap().unwrap_err();
@@ -224,7 +224,7 @@ async fn guards_waiters_panics_and_endless_locks_add_no_line() {
     guard.lost().await;
     drop(guard);
     drop(request().acquire().await.unwrap());
-    let panics = AssertUnwindSafe(request().run(|| panic_midway()));
+    let panics = AssertUnwindSafe(request().run(panic_midway));
     panics.catch_unwind().await.unwrap_err();
     give_up(locks, request().endless().run(pending::<()>)).await;
     for _ in 0..2 {

@@ -193,8 +193,8 @@ async fn the_work_of_a_single_flight_has_the_span_of_its_first_caller() {
     let _subscriber = tracing::subscriber::set_default(spans.clone());
     let flights = lockruntime::SingleFlight::new();
     let work = || async { tracing::info_span!("work").in_scope(|| {}) };
-    let first = tracing::info_span!("first").in_scope(|| flights.run(1, || work()));
-    let second = tracing::info_span!("second").in_scope(|| flights.run(1, || work()));
+    let first = tracing::info_span!("first").in_scope(|| flights.run(1, &work));
+    let second = tracing::info_span!("second").in_scope(|| flights.run(1, work));
     drop(first);
     second.await.unwrap();
     let first = spans.named("first")[0].0;

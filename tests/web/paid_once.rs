@@ -266,12 +266,7 @@ async fn the_response_to_an_inner_refusal_says_that_work_has_begun() {
     for (error, status, name, retry_after) in [
         (book().await.unwrap_err(), 409, "lock-busy", true),
         (
-            locks
-                .lock("order")
-                .run(|| book())
-                .await
-                .unwrap()
-                .unwrap_err(),
+            locks.lock("order").run(book).await.unwrap().unwrap_err(),
             409,
             "lock-half-way",
             false,

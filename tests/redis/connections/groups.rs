@@ -176,7 +176,7 @@ async fn calls_of_a_group_for_one_key_take_turns_with_growing_tokens() {
         crowd
             .locks
             .lock(lockruntime::raw(key))
-            .run(|| turn())
+            .run(&turn)
             .await
             .unwrap()
     };

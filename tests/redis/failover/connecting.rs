@@ -17,7 +17,7 @@ async fn keep_their_order(url: &str, proxies: &[Proxy]) {
         .build()
         .unwrap();
     let token = || async { lockruntime::current().unwrap().fencing_token() };
-    let calls = (0..12).map(|_| locks.lock("boleto:connecting").run(|| token()));
+    let calls = (0..12).map(|_| locks.lock("boleto:connecting").run(&token));
     let connect = async {
         for proxy in proxies {
             proxy.flow(Flow::Pass, Flow::Pass);

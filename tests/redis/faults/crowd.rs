@@ -214,13 +214,13 @@ async fn no_key_waits_for_another_key() {
                 let body = || timing::pass(timing::micros(rand::rng().random_range(1_000..20_000)));
                 manager
                     .lock(lockruntime::raw(alone))
-                    .run(|| body())
+                    .run(&body)
                     .await
                     .unwrap();
                 let nested = async || {
                     manager
                         .lock(lockruntime::raw(inner))
-                        .run(|| body())
+                        .run(&body)
                         .await
                         .unwrap();
                     assert!(!raw.has(&wire::record(inner)));

@@ -572,7 +572,7 @@ async fn a_call_never_overtakes_an_earlier_release() {
     for nth in 0..timing::times(100, 300) {
         // dropped before its first request, between two, or with the lock
         let cancel_after = timing::micros(rand::rng().random_range(0..500));
-        drop(tokio::time::timeout(cancel_after, lock().run(|| tokio::task::yield_now())).await);
+        drop(tokio::time::timeout(cancel_after, lock().run(tokio::task::yield_now)).await);
         let guard = lock().try_acquire().await;
         drop(guard.unwrap_or_else(|error| panic!("dropped midway, at {nth}: {error}")));
     }

@@ -62,7 +62,7 @@ async fn everything(locks: LockManager, id: &'static str) {
     guard.release().await.unwrap();
     locks
         .lock(lockruntime::raw(&key))
-        .run(|| yields())
+        .run(yields)
         .await
         .unwrap();
 }

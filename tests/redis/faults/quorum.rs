@@ -99,7 +99,7 @@ async fn take_turns(managers: &[LockManager], key: &'static str, callers: usize,
     };
     let caller = async |locks: &LockManager| {
         while begun.fetch_add(1, Ordering::Relaxed) < turns {
-            timing::soon("its turn", locks.lock(key).run(|| turn()))
+            timing::soon("its turn", locks.lock(key).run(&turn))
                 .await
                 .unwrap();
             timing::pass(timing::millis(3)).await;

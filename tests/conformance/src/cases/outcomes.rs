@@ -273,7 +273,7 @@ pub async fn an_entry_does_not_resolve_an_attempt_that_is_younger_than_it_says(s
     let entry = InterruptedKey::new(&scene.key, scene.mark().await.unwrap());
     // A longer TTL stands for the time that passes until the next attempt.
     scene.time_out(&manager, DAY).await;
-    let stale = manager.resolve(&entry, || never_asked()).await.unwrap();
+    let stale = manager.resolve(&entry, never_asked).await.unwrap();
     assert_eq!(stale, Ok(Resolved::Busy));
 
     let entry = InterruptedKey::new(&scene.key, scene.mark().await.unwrap());
