@@ -52,7 +52,8 @@ async fn write_report(run: JobRun, instance: &str) -> Result<(), Failure> {
 #[tokio::main(flavor = "current_thread", start_paused = true)]
 async fn main() -> Result<(), Failure> {
     // On Sunday, Berlin's clocks jump from 02:00 to 03:00.
-    let backend = TestLocks::starting_at("2027-03-27T00:00+01:00".parse::<Timestamp>()?);
+    let start: Timestamp = "2027-03-27T00:00+01:00".parse()?;
+    let backend = TestLocks::starting_at(start.try_into()?);
     let operator = backend.manager();
     let first = backend.another_process();
     let second = backend.another_process();

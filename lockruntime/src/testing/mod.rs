@@ -78,8 +78,8 @@ impl TestLocks {
     ///
     /// Same as [`new`](Self::new), and if `time` is before 1970.
     #[must_use]
-    pub fn starting_at(time: impl Into<SystemTime>) -> Self {
-        let time = time.into().duration_since(SystemTime::UNIX_EPOCH);
+    pub fn starting_at(time: SystemTime) -> Self {
+        let time = time.duration_since(SystemTime::UNIX_EPOCH);
         let time = time.expect("TestLocks can't start before 1970");
         virtual_time::begin_at(u64::try_from(time.as_micros()).unwrap_or(u64::MAX));
         Self::new()

@@ -217,7 +217,7 @@ fn escaped_and_shortened_keys_are_resolved_by_their_entry_and_by_hand() {
         alone(|locks| async move {
             refusing(id, time_out()).await.unwrap_err();
             let entry = locks.list_interrupted("*").await.unwrap().keys.remove(0);
-            let resolved = locks.resolve(entry, || done()).await.unwrap();
+            let resolved = locks.resolve(entry, &done).await.unwrap();
             assert_eq!(resolved.unwrap(), Resolved::Done, "{id}");
             refusing(id, time_out()).await.unwrap();
 
@@ -227,7 +227,7 @@ fn escaped_and_shortened_keys_are_resolved_by_their_entry_and_by_hand() {
                 lockruntime::Forgotten::Deleted
             );
             refusing(id, time_out()).await.unwrap_err();
-            let resolved = locks.resolve(&key, || done()).await.unwrap();
+            let resolved = locks.resolve(&key, &done).await.unwrap();
             assert_eq!(resolved.unwrap(), Resolved::Done, "{id}");
         });
     }
@@ -237,7 +237,7 @@ fn escaped_and_shortened_keys_are_resolved_by_their_entry_and_by_hand() {
 fn a_retry_that_may_run_is_told_of_an_error_after_an_effect() {
     alone(|locks| async move {
         let once = locks.lock("a").once(DAY).on_interrupted(OnInterrupted::Run);
-        once.clone().run(|| time_out()).await.unwrap().unwrap_err();
+        once.clone().run(time_out).await.unwrap().unwrap_err();
         let asks = async || Ok::<_, ()>(lockruntime::current().unwrap().was_interrupted());
         assert!(once.run(asks).await.unwrap().unwrap().value);
     });

@@ -15,7 +15,7 @@ async fn a_call_locks_ten_thousand_keys_and_no_more() {
             .collect::<Vec<_>>()
     };
     let (outer, nested) = all()
-        .run(async || (tokens().await, all().run(|| tokens()).await))
+        .run(async || (tokens().await, all().run(&tokens).await))
         .await
         .unwrap();
     assert_eq!((outer.len(), &nested.unwrap()), (10_000, &outer));

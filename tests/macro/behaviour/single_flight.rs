@@ -192,7 +192,7 @@ async fn the_work_has_the_manager_of_its_first_caller() {
     let [holding, idle] = [LockManager::memory(), LockManager::memory()];
     let _guard = holding.lock("shared").acquire().await.unwrap();
     for (first, second, expected) in [(&holding, &idle, true), (&idle, &holding, false)] {
-        let call = || async { flights.run(1, || is_refused()).await.unwrap() };
+        let call = || async { flights.run(1, is_refused).await.unwrap() };
         let both = tokio::join!(biased; first.scope(call()), second.scope(call()));
         assert_eq!(both, (expected, expected));
     }
@@ -206,13 +206,13 @@ async fn in_a_shutdown_the_work_only_gets_locks_if_a_locked_function_has_started
     let from_another_task = || {
         let locks = locks.clone();
         let flights = flights.clone();
-        let call = async move { flights.run(1, || is_refused()).await.unwrap() };
+        let call = async move { flights.run(1, is_refused).await.unwrap() };
         tokio::spawn(async move { locks.scope(call).await }).map(Result::unwrap)
     };
     let function = async || {
         assert!(shutdown.as_mut().now_or_never().is_none());
         timing::until_async("another task's work is refused", from_another_task).await;
-        assert!(!flights.run(1, || is_refused()).await.unwrap());
+        assert!(!flights.run(1, is_refused).await.unwrap());
     };
     locks
         .scope(locks.lock("outer").run(function))
@@ -231,7 +231,7 @@ async fn a_panic_gives_each_caller_an_error_and_runs_no_other_work() {
             panic!("on purpose")
         }
     };
-    let callers: Vec<_> = (0..10).map(|_| flights.run(1, || work())).collect();
+    let callers: Vec<_> = (0..10).map(|_| flights.run(1, &work)).collect();
     for result in join_all(callers).await {
         let error: FlightError = result.unwrap_err();
         let error: Box<dyn std::error::Error + Send + Sync> = error.clone().into();

@@ -234,7 +234,7 @@ async fn the_error_of_an_inner_call_says_that_work_has_begun() {
     };
     assert_eq!(refusals().await, [false; 3]);
     assert_eq!(
-        manager.lock("order").run(|| refusals()).await.unwrap(),
+        manager.lock("order").run(refusals).await.unwrap(),
         [true; 3]
     );
 }

@@ -36,7 +36,8 @@ mod run;
 mod schedule;
 mod status;
 mod store;
-#[cfg(all(test, feature = "cron", feature = "testing"))]
+#[cfg(test)]
+#[cfg(all(feature = "cron", feature = "testing"))]
 mod tests;
 mod worker;
 

@@ -107,6 +107,7 @@ impl World {
             stop: Stop::new(process.manager().clone(), &owner),
             clock,
         };
+        #[expect(clippy::disallowed_methods, reason = "the task stands for a process")]
         let task = tokio::spawn(job.run(self.function()));
         self.instances.push(Instance {
             process,
