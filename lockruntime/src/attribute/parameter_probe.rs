@@ -101,7 +101,7 @@ containers! {
     Shared: [tokio::sync::MutexGuard<'_, T>, tokio::sync::OwnedMutexGuard<T>] where T: (?Sized);
 }
 
-/// Step 1, for a [`Container`].
+/// Step 1, for a `Container`.
 pub trait OpenContainer<T: Container + ?Sized, H>: Sized {
     /// Its content.
     fn open_container(self) -> Parameter<T::Content, T::Held<H>> {
