@@ -25,7 +25,7 @@ rules! {
 
 const LOST: &str = "lock lost";
 const AT_LIMIT: &str = "maximum hold time, which cancels its function";
-const DROPPED: &str = "dropped by its caller";
+const DROPPED: &str = "locked function was dropped";
 const CANCELLED: &str = "cancelled before it finished";
 const STAYS_MARKED: &str = "stays marked";
 const RUNS_AGAIN: &str = "running the function again";
