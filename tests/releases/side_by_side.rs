@@ -409,11 +409,9 @@ async fn each_version_enforces_the_header_of_the_others_mark_also_after_resolve(
             assert_eq!(second.ask("once guard 1 100")["value"], "no result");
 
             first.ask("time-out forgotten 100");
-            let resolved = lockctl(
-                &storage.url(),
-                &["resolve", "order:forgotten", "--not-done"],
-            );
-            assert_eq!(resolved.code, 0, "{resolved:?}");
+            let not_done = async || Ok::<_, ()>(lockruntime::Resolution::<()>::NotDone);
+            let resolved = storage.manager().resolve("order:forgotten", not_done).await;
+            assert_eq!(resolved.unwrap(), Ok(lockruntime::Resolved::NotDone));
             second.ask("time-out forgotten 200");
             assert_eq!(first.ask("once guard forgotten 200")["ran"], true);
         }
