@@ -251,7 +251,7 @@ async fn an_hourly_job_runs_if_its_database_is_back_late_in_the_period() {
 
 #[tokio::test(start_paused = true)]
 async fn a_run_that_finishes_during_a_stall_in_its_leases_last_second_is_not_repeated() {
-    let (process, _, journal) = start_period(PERIOD * 6).await;
+    let (process, period, journal) = start_period(PERIOD * 6).await;
     let own = journal.clone();
     let job = process
         .manager()
@@ -265,6 +265,9 @@ async fn a_run_that_finishes_during_a_stall_in_its_leases_last_second_is_not_rep
     sleep(PERIOD * 5).await;
     assert_eq!(journal.seconds_of("end"), [29]);
     assert_eq!(warnings("job:stalled", "job failed"), [""; 0]);
+    // An instance that doesn't read the status, such as one of 0.6.0, only sees this key.
+    let key = format!("job:stalled:{period}");
+    assert!(process.manager().result_ttl(&key).await.unwrap().is_some());
 }
 
 #[tokio::test(start_paused = true)]
