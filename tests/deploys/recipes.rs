@@ -92,6 +92,7 @@ async fn the_work_goes_on_after_as_many_panics_as_instances(fleet: Fleet) {
 }
 
 async fn work_that_hangs_is_cancelled_and_logged(fleet: Fleet) {
+    fleet.set("short_limits");
     let _instances = start_work(&fleet).await;
     fleet.set("hang");
     fleet.clear("pause");

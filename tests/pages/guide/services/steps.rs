@@ -19,6 +19,16 @@ pub(crate) fn seconds(count: u32) -> Duration {
     }
 }
 
+/// A page's limit on a piece of work. A test's pause counts against it, and lasts as long as other
+/// processes take, so it is only shortened for a test that waits for it.
+pub(crate) fn work_limit(count: u32) -> Duration {
+    if Path::new("short_limits").exists() {
+        seconds(count)
+    } else {
+        Duration::from_secs(count.into())
+    }
+}
+
 pub(crate) fn read_millis(variable: &str) -> Duration {
     Duration::from_millis(std::env::var(variable).unwrap().parse().unwrap())
 }

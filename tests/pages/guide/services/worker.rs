@@ -7,7 +7,7 @@ use crate::background::{
     Db, Feed, Message, Queue, apply, period, poll_feed, read_offset, run_recipe, write_period,
 };
 use crate::is_outage::is_outage;
-use crate::steps::seconds;
+use crate::steps::{seconds, work_limit};
 
 // Begin background.md
 use std::time::Duration;
@@ -40,7 +40,7 @@ pub(crate) async fn schedule(locks: LockManager) {
         // On the page: .every("job:report", Duration::from_mins(15))
         .every("job:report", period())
         // Not on the page:
-        .limit(seconds(15))
+        .limit(work_limit(15))
         // Not on the page:
         .offset(read_offset())
         // Not on the page:
@@ -59,7 +59,7 @@ pub(crate) async fn lead_in_steps(locks: LockManager) {
     let leader = locks
         .leader("leader:feed")
         .lease(lease())
-        .timeout(seconds(14));
+        .timeout(work_limit(14));
     let worker = leader.run(|lock| poll_feed(lock.fencing_token()));
     worker.await.unwrap();
 }
@@ -77,7 +77,8 @@ pub(crate) async fn lead_in_terms(locks: LockManager, db: Db) {
 
 // Begin background.md
 async fn read_feed(db: Db, term: LeaderTerm) -> Result<(), Failure> {
-    let limit = seconds(10);
+    // On the page: let limit = Duration::from_secs(10);
+    let limit = work_limit(10);
     let mut feed = timeout(limit, Feed::subscribe()).await??; // dropped before the lock is released
     loop {
         let event = tokio::select! {
@@ -97,7 +98,7 @@ async fn read_feed(db: Db, term: LeaderTerm) -> Result<(), Failure> {
     on_interrupted = "run",
     fingerprint = message.body,
     // On the page: wait = "3s", max_hold = "10s"
-    wait = seconds(3), max_hold = seconds(10), lease = lease()
+    wait = seconds(3), max_hold = work_limit(10), lease = lease()
 )]
 async fn handle(message: &Message) -> Result<(), Failure> {
     lockruntime::start_effect(); // From here on, the provider may have acted.
