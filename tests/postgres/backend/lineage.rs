@@ -214,6 +214,30 @@ async fn after_an_upgrade_of_its_own_host_an_idle_manager_follows_a_failover() {
     assert_works_soon(&locks).await;
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_home_that_returns_read_only_after_an_upgrade_leads_to_its_own_cluster_alone() {
+    let name = "lineage_demoted";
+    imitate(name, UPGRADABLE);
+    let stranger = PostgresServer::start(&[]);
+    stranger.create(name);
+    let [home, successor] = [(); 2].map(|()| Proxy::before(&SERVER.address()));
+    let hosts = [home.address(), stranger.address(), successor.address()];
+    let locks = manager(&(url(&hosts.join(","), name) + "&listen=no"));
+    assert_works(&locks).await;
+
+    let mut sql = SERVER.sql(name);
+    let set_read_only = format!("ALTER DATABASE {name} SET default_transaction_read_only");
+    sql.run(&format!("UPDATE cluster SET id = 2; {set_read_only} = on"));
+    home.cut(Close::Reset);
+    assert!(await_refusal(&locks).await.contains("another cluster"));
+
+    home.refuse();
+    sql.run(&format!("{set_read_only} = off"));
+    assert_works_soon(&locks).await;
+    let keys = "SELECT count(*) FROM lockruntime.locks";
+    assert_eq!(stranger.sql(name).value::<u32>(keys), 0);
+}
+
 #[tokio::test]
 async fn an_upgrade_behind_poolers_that_keep_their_clients_locks_no_pooler_out() {
     imitate("lineage_pooled", UPGRADABLE);

@@ -8,9 +8,9 @@
 //! 2. **Only a grant makes a home.** Otherwise a stranger without our schema, or a copy that was
 //!    promoted for a test, would lock the real primary out just because the manager has met it.
 //! 3. **The home's own host always passes.** If it would fail rule 1, it was upgraded, restored or
-//!    pointed elsewhere. The manager then has no home until the next grant, because the other hosts
-//!    may have changed in the same way. That also holds if it has returned as a standby, and for
-//!    another host that has led to the same running server, as a second pooler does.
+//!    pointed elsewhere. The other hosts may have changed in the same way, so until the next grant,
+//!    they also pass if they fit its new lineage. That also holds if it has returned as a standby,
+//!    and for another host that has led to the same running server, as a second pooler does.
 //! 4. **A server that doesn't tell its lineage passes**, as Aurora must.
 //! 5. **A connection through a pooler asks again**, because it can outlive its server. Otherwise
 //!    `pg_upgrade` behind two poolers would make the second one look like another cluster.
@@ -75,13 +75,6 @@ impl Lineage {
         (self.cluster, self.server) == (other.cluster, other.server)
     }
 
-    fn advance_to(&mut self, successor: Self) {
-        // A pooler can send the question to a standby, which is no home.
-        if successor.timeline.is_some() {
-            *self = successor;
-        }
-    }
-
     pub(super) fn compare_with(self, other: Self) -> Relation {
         if self.cluster != other.cluster {
             return Relation::OtherCluster;
@@ -95,76 +88,104 @@ impl Lineage {
     }
 }
 
-/// The address and the lineage of the manager's home, if it has one.
+/// The manager's home, if it has one.
 #[derive(Default)]
-pub(super) struct Home(Mutex<Option<(String, Lineage)>>);
+pub(super) struct Home(Mutex<Option<Granter>>);
+
+struct Granter {
+    address: String,
+    lineage: Lineage,
+    /// What its host has answered since, if that is no successor (rule 3).
+    changed: Option<Lineage>,
+}
+
+impl Granter {
+    fn may_pass_to(&self, other: Lineage) -> bool {
+        let mut known = self.changed.into_iter().chain([self.lineage]);
+        known.any(|own| other.compare_with(own).may_be_successor())
+    }
+
+    fn move_to(&mut self, address: &str, successor: Lineage) {
+        address.clone_into(&mut self.address);
+        // A pooler can send the question to a standby, which is no home.
+        if successor.timeline.is_some() {
+            (self.lineage, self.changed) = (successor, None);
+        }
+    }
+}
 
 impl Home {
     pub(super) fn lineage(&self) -> Option<Lineage> {
-        lock(&self.0).as_ref().map(|(_, lineage)| *lineage)
+        lock(&self.0).as_ref().map(|home| home.lineage)
     }
 
     pub(super) fn is_at(&self, address: &str) -> bool {
         lock(&self.0)
             .as_ref()
-            .is_some_and(|(own, _)| own == address)
+            .is_some_and(|home| home.address == address)
     }
 
     /// Says why the manager must not use the primary at `address` (rules 1 and 4).
     pub(super) fn find_objection(&self, address: &str, found: Option<Lineage>) -> Option<String> {
         let found = found?;
         let home = lock(&self.0);
-        let (own_address, own) = home.as_ref().filter(|(own, _)| own != address)?;
-        let (cause, advice) = match found.compare_with(*own) {
-            Relation::OtherCluster => (
-                "belongs to another cluster than",
-                "remove this host from the URL",
-            ),
-            Relation::EarlierTimeline => (
+        let home = home.as_ref().filter(|home| home.address != address)?;
+        if home.may_pass_to(found) {
+            return None;
+        }
+        let (cause, advice) = if found.cluster == home.lineage.cluster {
+            (
                 "is on an earlier timeline than",
                 "stop this server, which a failover has replaced",
-            ),
-            Relation::SameTimeline | Relation::LaterTimeline => return None,
+            )
+        } else {
+            (
+                "belongs to another cluster than",
+                "remove this host from the URL. Only if `pg_upgrade` has made this cluster from \
+                 yours, restart this process instead",
+            )
         };
+        let own_address = &home.address;
         Some(format!(
             "this primary {cause} {own_address}, which has granted this process's locks, so it \
-             lacks their results, and the manager doesn't move to it. Bring {own_address} or one \
+             may lack their results, and the manager doesn't move to it. Bring {own_address} or one \
              of its standbys back as the primary, and {advice}. A restart of this process accepts \
-             {address}, where retries can pay again, so first read \"PostgreSQL was restored\" in \
-             `lockruntime::guide::recovery`"
+             {address}, where the retry of a missing result pays again, so first read \"PostgreSQL \
+             was restored\" in `lockruntime::guide::recovery`"
         ))
     }
 
     /// Takes note of what a host has just answered (rule 3).
     pub(super) fn note_answer(&self, address: &str, found: Lineage) {
-        let mut home = lock(&self.0);
-        if let Some((own_address, own)) = &mut *home
-            && (own_address == address || own.is_same_server(found))
+        if let Some(home) = &mut *lock(&self.0)
+            && (home.address == address || home.lineage.is_same_server(found))
         {
-            if found.compare_with(*own).may_be_successor() {
-                address.clone_into(own_address);
-                own.advance_to(found);
+            if found.compare_with(home.lineage).may_be_successor() {
+                home.move_to(address, found);
             } else {
-                *home = None;
+                home.changed = Some(found);
             }
         }
     }
 
     /// Takes note of a grant or a renewal (rule 2).
     pub(super) fn note_grant(&self, address: &str, granter: Option<Lineage>) {
-        let mut home = lock(&self.0);
-        match (&mut *home, granter) {
-            (None, Some(granter)) => *home = Some((address.to_owned(), granter)),
-            (Some((own_address, own)), Some(granter)) => {
-                // A late reply of the old primary must not undo a failover.
-                if granter.compare_with(*own).may_be_successor() {
-                    address.clone_into(own_address);
-                    own.advance_to(granter);
-                }
+        let mut place = lock(&self.0);
+        match (&mut *place, granter) {
+            (None, Some(lineage)) => {
+                *place = Some(Granter {
+                    address: address.to_owned(),
+                    lineage,
+                    changed: None,
+                });
+            }
+            // A late reply of the old primary must not undo a failover.
+            (Some(home), Some(lineage)) if home.may_pass_to(lineage) => {
+                home.move_to(address, lineage);
             }
             // Nothing is known of the new home, so nothing can be said of its successors.
-            (Some((own_address, _)), None) if own_address != address => *home = None,
-            (_, None) => {}
+            (Some(home), None) if home.address != address => *place = None,
+            _ => {}
         }
     }
 }
@@ -207,6 +228,12 @@ mod tests {
             ("grant a1.5, answer a2.1", "b1.6", true),
             ("grant a1.5, answer a1.2", "b1.3", true),
             ("grant a1.5, answer a2.1, grant a2.1", "b1.5", false),
+            // Such a change lets no stranger and no replaced primary pass.
+            ("grant a1.2, answer a2.1", "b3.1", false),
+            ("grant a1.2, answer a2.", "b3.1", false),
+            ("grant a1.2, answer a2.", "b1.1", false),
+            ("grant a1.2, answer a2., grant b2.1", "c1.2", false),
+            ("grant a1.2, answer a2.1, grant b1.3", "a2.1", false),
             // An upgrade behind a second pooler, and one after which the home is a standby.
             ("grant a1.1, answer A1.1", "A2.1", true),
             ("grant a1.1, answer A1.1", "b2.1", false),
