@@ -178,6 +178,20 @@ async fn an_old_primary_that_was_made_read_only_is_no_rival() {
 }
 
 #[tokio::test]
+async fn a_read_only_primary_that_hides_its_timeline_is_a_rival() {
+    let mut site = Site::start(true);
+    let bank = Bank::default();
+    let locks = site.give_up_standby(&site.url_of_both(), &bank).await;
+    site.standby.promote();
+    site.standby.sql(DATABASE).run(&format!(
+        "REVOKE EXECUTE ON FUNCTION pg_control_system() FROM PUBLIC;
+         ALTER ROLE {ROLE} SET default_transaction_read_only = on"
+    ));
+    skip(13).await;
+    site.assert_names_rival(&bank.assert_paused(&locks).await);
+}
+
+#[tokio::test]
 async fn a_rival_of_another_cluster_is_named_as_such() {
     let stranger = PostgresServer::start_unrelated();
     let site = Site::start(true);

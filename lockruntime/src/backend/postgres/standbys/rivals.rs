@@ -13,8 +13,8 @@
 //! 4. **A known rival stays one for as long as it refuses logins**, because it still runs. Any other
 //!    host that refuses them is none, because a standby can run out of connections too.
 //! 5. **A read-only primary is a rival if it may be our successor**, because other roles can write
-//!    there. An old primary that was made read-only after a switchover is none, and neither is a
-//!    read-only one whose timeline can't be compared.
+//!    there. An old primary that was made read-only after a switchover is none, if its timeline
+//!    proves that.
 
 use std::sync::Mutex;
 use std::time::Duration;
@@ -201,7 +201,7 @@ fn read_sign(reply: &Reply, own: ServerId, relation: Option<Relation>) -> Sign {
     match reply {
         Ok(host) if host.is_standby || host.server == own => Sign::Harmless,
         // Invariant 5.
-        Ok(host) if host.is_read_only && !relation.is_some_and(Relation::may_be_successor) => {
+        Ok(host) if host.is_read_only && relation.is_some_and(|it| !it.may_be_successor()) => {
             Sign::Harmless
         }
         Ok(_) => Sign::Rival {
