@@ -206,7 +206,7 @@ impl Worker<'_> {
             };
             let pause = period.pause(now, wake_at);
             let mut wake = clock::now() + pause;
-            if is_contended && pause > START_DELAY && !self.watch_start().await {
+            if is_contended && !self.watch_start(pause.min(START_DELAY)).await {
                 // The backend may have lost that start, so its instance gets to poll first.
                 let rest = period.next_due.saturating_sub((job.clock)());
                 wake = clock::now() + period.polling_round().min(rest);
@@ -223,9 +223,9 @@ impl Worker<'_> {
     /// Reads the start of another instance's run. Otherwise a snapshot from before that start would
     /// look current to this instance, which would then run the job again (invariant 6).
     /// Returns whether the status has that start.
-    async fn watch_start(&mut self) -> bool {
+    async fn watch_start(&mut self, delay: Duration) -> bool {
         let job = self.job;
-        job.stop.pause(START_DELAY).await;
+        job.stop.pause(delay).await;
         if job.stop.is_requested() {
             return false;
         }

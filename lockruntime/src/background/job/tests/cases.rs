@@ -235,6 +235,26 @@ async fn a_run_that_only_its_own_instance_has_seen_end_survives_a_loss_or_a_snap
 }
 
 #[tokio::test(start_paused = true)]
+async fn an_instance_that_found_the_lock_busy_does_not_repeat_that_run_from_a_snapshot() {
+    for seconds in [4, 10, 20, 60] {
+        let mut world = World::at("2027-03-01T08:55");
+        world.behave(SECOND / 10, true);
+        let schedule = cron(&format!("0/{seconds} * * * * *"));
+        for _ in 0..2 {
+            world.start(&schedule, Some(1), unix_time);
+        }
+        sleep(MINUTE - SECOND / 2).await;
+        let snapshot = world.take_snapshot().await;
+        sleep(SECOND * 7 / 10).await;
+        world.restart_backend(Some(&snapshot)).await;
+        sleep(MINUTE * 2).await;
+        let periods: Vec<_> = world.finish().iter().map(|it| it.period).collect();
+        assert!(periods.len() >= 180 / seconds, "{seconds}: {periods:?}");
+        assert!(periods.is_sorted_by(|a, b| a < b), "{seconds}: {periods:?}");
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn requests_during_a_run_give_one_more() {
     let mut world = World::at("2027-03-01T08:00");
     world.behave(MINUTE * 5, true);
