@@ -28,7 +28,8 @@ pub struct JobStatus {
     /// due time, or for a request.
     pub has_given_up: bool,
     /// A due time, a retry or a request has waited for over two minutes, and nothing is running.
-    /// So probably no instance has this job any more.
+    /// So probably no instance has this job any more. After a kill that no instance has noticed,
+    /// only the next due time counts, so also watch for [`JobState::Interrupted`].
     pub is_overdue: bool,
     /// Somebody has [requested](LockManager::run_job_now) a run that hasn't started yet.
     pub is_requested: bool,
