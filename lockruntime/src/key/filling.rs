@@ -3,6 +3,7 @@
 use std::fmt::{self, Display, Write};
 
 use super::escape::{Escaping, push_escaped, shorten};
+use super::given::END_OF_DEBUG;
 use super::{InvalidKey, LockKey};
 
 /// A key that is being created from a template, part by part.
@@ -67,6 +68,8 @@ impl Filling {
         match self.wrong {
             Some(wrong) => Err(wrong),
             None if self.key.is_empty() => Err(InvalidKey::Empty),
+            // For a `Key` in `format!`, the compiler suggests `{:?}`, which leaves out its values.
+            None if self.key.contains(END_OF_DEBUG) => Err(InvalidKey::Debug),
             None => Ok(self.key),
         }
     }

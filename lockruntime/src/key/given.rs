@@ -20,6 +20,9 @@ use crate::os::mutex::lock;
 /// program may still have such a text in its database or its queue.
 const MARKER: &str = "\u{fdd0}\u{fdd1}\u{fdd2}";
 
+/// How the `Debug` output of a [`Key`] ends. No character of it is escaped in a key.
+pub(super) const END_OF_DEBUG: &str = ", values hidden)";
+
 /// A key for any method that takes one, created by [`key!`](crate::key!) or [`raw`].
 ///
 /// You can clone, compare and hash it, but it has no text, because a method would escape that text
@@ -116,10 +119,6 @@ impl Key {
     fn of_text(text: &str) -> Self {
         if !text.is_ascii() && text.contains(MARKER) {
             return Self::new(Err(InvalidKey::Marker), NO_TEMPLATE);
-        }
-        // For a `Key` in `format!`, the compiler suggests `{:?}`, which leaves out its values.
-        if text.contains("Key { template: ") {
-            return Self::new(Err(InvalidKey::Debug), NO_TEMPLATE);
         }
         let mut filling = Filling::default();
         filling.text(text);
@@ -219,9 +218,7 @@ impl std::hash::Hash for Key {
 
 impl fmt::Debug for Key {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Key")
-            .field("template", &self.template)
-            .finish_non_exhaustive()
+        write!(f, "Key({:?}{END_OF_DEBUG}", self.template)
     }
 }
 

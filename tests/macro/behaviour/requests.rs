@@ -136,9 +136,24 @@ async fn a_text_that_an_older_key_macro_has_marked_names_no_lock() {
 
 #[tokio::test]
 async fn a_key_from_the_debug_output_of_another_is_refused() {
-    let key = raw(format!("{:?}:refund", key!("order:<id>", id = 7)));
-    let error = LockManager::memory().lock(key).acquire().await.unwrap_err();
-    assert!(error.to_string().contains("one `key!`"), "{error}");
+    #[distributed_lock(key = "<order>:refund")]
+    async fn refund(order: &str) -> Result<(), LockError> {
+        Ok(())
+    }
+
+    let locks = LockManager::memory();
+    let order = key!("order:<id>", id = 7);
+    for text in [format!("{order:?}"), format!("{order:#?}")] {
+        let mut errors = vec![locks.scope(refund(&text)).await.unwrap_err()];
+        for key in [raw(format!("{text}:refund")), key!("<text>:refund")] {
+            errors.push(locks.lock(key).acquire().await.unwrap_err());
+        }
+        for error in errors {
+            assert!(error.to_string().contains("one `key!`"), "{error}");
+        }
+    }
+    let own_type = raw("CacheKey { template: \"invoice\", id: 7 }");
+    assert!(locks.lock(own_type).acquire().await.is_ok());
 }
 
 #[test]
