@@ -84,7 +84,8 @@ async fn confirm(locks: &LockManager, declares: bool) -> Result<(), Stop> {
     {
         let message = format!(
             "the master has the change, but its replicas may not, so a failover could undo it. \
-             Repeat the command when they are back: {}",
+             Repeat the command when they are back, or after each failover if this server never \
+             shows its replicas: {}",
             explain(&error)
         );
         return Err(Stop::Failed(message, NO_REPLY));
