@@ -12,7 +12,7 @@ use tests::postgres::{DATABASE, PostgresServer, url};
 use tests::timing;
 
 use super::standbys::absences::{process, skip};
-use super::{POOLER, SERVER, assert_works, database, imitate, manager};
+use super::{LONG, POOLER, SERVER, assert_works, builder, database, imitate};
 
 const REFUSAL: &str = "the manager doesn't move to it";
 
@@ -24,6 +24,11 @@ const UPGRADABLE: &str = "
     LANGUAGE sql AS 'SELECT id FROM cluster';
     CREATE FUNCTION pg_postmaster_start_time() RETURNS timestamptz
     LANGUAGE sql AS 'SELECT to_timestamp(id) FROM cluster'";
+
+/// A refused call only fails after its `release_timeout`.
+fn manager(url: &str) -> LockManager {
+    builder(url).release_timeout(LONG / 6).build().unwrap()
+}
 
 fn url_of(hosts: &[&str], database: &str) -> String {
     url(&hosts.join(","), database)
@@ -134,7 +139,7 @@ async fn a_renewal_on_the_new_primary_keeps_a_holder_off_the_old_one() {
         locks.snapshot("leader").await.is_ok()
     })
     .await;
-    guard.extend(super::LONG * 2).await.unwrap();
+    guard.extend(LONG * 2).await.unwrap();
     old.restart();
     new.crash();
     await_refusal(&locks).await;
