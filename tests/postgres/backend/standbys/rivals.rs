@@ -179,7 +179,7 @@ async fn an_old_primary_that_was_made_read_only_is_no_rival() {
 
 #[tokio::test]
 async fn a_read_only_primary_that_hides_its_timeline_is_a_rival() {
-    let mut site = Site::start(true);
+    let site = Site::start(true);
     let bank = Bank::default();
     let locks = site.give_up_standby(&site.url_of_both(), &bank).await;
     site.standby.promote();
