@@ -3,8 +3,10 @@
 use std::fmt::{self, Display, Write};
 
 use super::escape::{Escaping, push_escaped, shorten};
-use super::given::END_OF_DEBUG;
 use super::{InvalidKey, LockKey};
+
+/// How the `Debug` output of a `Key` ends. No character of it is escaped in a key.
+pub(super) const END_OF_DEBUG: &str = ", values hidden)";
 
 /// A key that is being created from a template, part by part.
 #[derive(Debug)]

@@ -12,6 +12,7 @@ use std::time::Duration;
 use percent_encoding::percent_decode_str;
 
 use super::escape::{push_escaped, shorten};
+use super::filling::END_OF_DEBUG;
 use super::{Filling, InvalidKey, LockKey, NO_TEMPLATE, placeholder};
 use crate::os::clock::Moment;
 use crate::os::mutex::lock;
@@ -19,9 +20,6 @@ use crate::os::mutex::lock;
 /// Before 0.7, `key!` returned a `String`, which started with this if it was escaped already. A
 /// program may still have such a text in its database or its queue.
 const MARKER: &str = "\u{fdd0}\u{fdd1}\u{fdd2}";
-
-/// How the `Debug` output of a [`Key`] ends. No character of it is escaped in a key.
-pub(super) const END_OF_DEBUG: &str = ", values hidden)";
 
 /// A key for any method that takes one, created by [`key!`](crate::key!) or [`raw`].
 ///
