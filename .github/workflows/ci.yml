@@ -31,7 +31,7 @@ jobs:
           # The jobs aren't root, so chaos may skip its partitions of packets. The summary says so.
           - tests/run --rest deep
           - tests/run --rest macro
-          - tests/run --rest examples
+          - tests/run --rest examples browser
           - tests/run --rest releases && tests/releases/run
     steps:
       - uses: actions/checkout@v6
