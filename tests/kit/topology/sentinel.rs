@@ -68,6 +68,15 @@ impl Sentinel {
                 knows_all(&raw)
             });
         }
+        // A sentinel that has stalled for 2 s while it started does nothing for half a minute. By
+        // then, it refuses to promote the replicas of a master that has failed in that time.
+        for sentinel in &sentinels {
+            let raw = sentinel.raw();
+            timing::block_until("no sentinel is in TILT", timing::timeout() * 6, || {
+                let info: String = raw.attempt(&["INFO", "sentinel"]).unwrap_or_default();
+                !info.contains("sentinel_tilt:1")
+            });
+        }
         Self {
             servers,
             sentinels,
