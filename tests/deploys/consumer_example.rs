@@ -183,6 +183,8 @@ async fn a_carrier_that_is_down_for_15_s_parks_no_healthy_message() {
     wait_until("it fails", || !site.lines("message 0 failed").is_empty()).await;
     timing::pass(Duration::from_secs(15)).await;
     fs::remove_file(outage).unwrap();
+    // A message that no instance has read yet isn't pending either.
+    wait_until("all are shipped", || site.lines("shipped ").len() >= 150).await;
     site.wait_until_one_is_parked().await;
     wait_until("all are acknowledged", || site.pending().is_empty()).await;
     assert_eq!(site.parked(), [["id", "bad", "body", "oops"]]);
