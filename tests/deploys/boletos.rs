@@ -120,10 +120,13 @@ impl Site {
         (response.status == 200).then_some(response.content)
     }
 
-    /// Retries until it has a receipt, and often disconnects before the response.
+    /// Retries until it has a receipt, and often disconnects before the response. Its patience
+    /// grows, or the clients' retries would keep a slow machine too busy to answer any in time.
     async fn pay(&self, boleto: u64) -> String {
+        let mut attempts = 0;
         loop {
-            let patience = self.pause(50..1_500);
+            let patience = self.pause(50..1_500) * (1 + attempts / 3);
+            attempts += 1;
             if let Some(receipt) = self.request(boleto, 100 + boleto, patience).await {
                 return receipt;
             }
